@@ -56,6 +56,10 @@ func (r *Request) Permit(req *http.Request, body any) error {
 		return nil
 	case *skepapi.ValuesChange, *skepapi.SettingsChange, *skepapi.RemovalRequest, *skepapi.ExpiryRequest, *skepapi.MaintenanceRequest, *skepapi.CommitRequest: // see OnOwn
 		return nil
+	case *skepapi.StackDryRun: // see OnOwn
+		if !v.NeedsAdmin() {
+			return nil
+		}
 	case *volume.ClusterVolumeSpec: // of an update, which changes the availability only
 		return nil
 	case *container.CreateRequest:

@@ -212,6 +212,9 @@ var rights = map[string]Right{
 	"POST /skep/stacks/{name}/maintenance":   {operate, OnOwn, open},
 	"DELETE /skep/stacks/{name}/maintenance": {operate, OnOwn, open},
 
+	"POST /skep/dry-run":               {admin, Whole, closed},
+	"POST /skep/stacks/{name}/dry-run": {operate, OnOwn, open},
+
 	"GET /skep/seals":                 {read, OnList, open},
 	"POST /skep/stacks/{name}/seal":   {admin, Whole, closed},
 	"DELETE /skep/stacks/{name}/seal": {admin, Whole, closed},

@@ -24,6 +24,11 @@ var notes = map[string]string{
 	"POST /skep/stacks/{name}/maintenance":   "skep only. Begins it, or replaces its page: `skep stack maintenance`.",
 	"DELETE /skep/stacks/{name}/maintenance": "skep only. Ends it.",
 
+	"POST /skep/dry-run": "skep only. Answers with the error that a `NewClient`, the `Rights` or `Password` of a `Client`, a backup `Target` " +
+		"or a `Receiver` would get, or with 204. It changes nothing.",
+	"POST /skep/stacks/{name}/dry-run": "skep only. The same for `Seal`, `Values`, `Settings`, `Draft` and `Follow`, in this order. " +
+		"Each needs the role of its own route.",
+
 	"GET /skep/seals":                 "skep only. Lists the sealed stacks.",
 	"POST /skep/stacks/{name}/seal":   "skep only. Seals a stack or changes its seal: `skep stack seal`.",
 	"DELETE /skep/stacks/{name}/seal": "skep only. Removes the seal of a stack.",

@@ -468,3 +468,21 @@ func TestAHookIsAChangeOfTheContainer(t *testing.T) {
 		}
 	})
 }
+
+func TestADryRunNeedsTheRightsOfItsRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := twoStacks(t)
+		h := s.Handler()
+		id := &access.Identity{Name: "test", ClientRights: cluster.ClientRights{Role: operate, Stacks: []string{own}}}
+
+		for _, c := range []struct{ stack, body string }{
+			{own, `{"Seal":{}}`}, {own, `{"Follow":{}}`}, {own, `{"Draft":{}}`}, {foreign, `{"Values":{}}`}, {foreign, `{"Settings":{}}`},
+		} {
+			r := httptest.NewRequest("POST", "/skep/stacks/"+c.stack+"/dry-run", strings.NewReader(c.body))
+			r.Header.Set("Content-Type", "application/json")
+			if code, body := answer(t, h, r, id); code != http.StatusForbidden {
+				t.Errorf("%s for the stack %s: %d %s", c.body, c.stack, code, body)
+			}
+		}
+	})
+}

@@ -105,12 +105,13 @@ func (s *Server) clusterRoutes() []route {
 	builds := sealedBuildHandlers{s.Builds, s.Stacks, s.newForwarder().transport}
 	plugins := swarmPluginHandlers{s.SwarmPlugins, s.ManagedPlugins}
 	disks := diskHandlers{s.Disks}
+	dryRuns := dryRunHandlers{s.Grants, s.Data, s.Alerts, s.Stacks, s.GitDeploys}
 	projects := projectHandlers{controlPart(s, func(Control) SwarmImages { return s.SwarmImages }), s.Disks, s.Control}
 	tasks := taskHandlers{controlPart(s, func(c Control) Tasks { return c.Tasks }), s.Logs}
 	return slices.Concat(
 		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), data.routes(), tasks.routes(),
 		disks.routes(), projects.routes(), alerts.routes(), stacks.routes(), gitDeployRoutes(s.GitDeploys), builds.routes(), plugins.routes(),
-		rebootRoutes(s.Reboots),
+		rebootRoutes(s.Reboots), dryRuns.routes(),
 		secretRoutes(controlPart(s, func(c Control) Secrets { return c.Secrets })),
 		configRoutes(controlPart(s, func(c Control) Configs { return c.Configs })),
 	)

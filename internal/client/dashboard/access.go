@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/days"
 )
 
@@ -100,19 +101,30 @@ func addClient(_ context.Context, v *visit) (*change, error) {
 		Expires time.Time `json:",omitzero"`
 	}
 	req.Name, req.Role, req.Stacks = v.text("name"), cluster.Role(v.text("role")), wordsOf(v.text("stacks"))
-	if text := v.text("expires"); text != "" {
-		d, err := days.ParseDuration(text)
+
+	expires := v.text("expires")
+	if strings.EqualFold(expires, "never") {
+		expires = ""
+	}
+	if expires != "" {
+		d, err := days.ParseDuration(expires)
 		if err != nil || d <= 0 {
-			return nil, errs.Invalidf("access expires after a time such as 720h, not %q", text)
+			return nil, errs.Invalidf("access expires after a time such as 720h, or never, not %q", expires)
 		}
 		req.Expires = time.Now().Add(d)
 	}
+
 	c := &change{
 		Title: "Add the client " + req.Name, Button: "Add", Said: req.Name + " was added", URL: Path + "access",
 		Notes: []string{fmt.Sprintf("It gets the role %s for %s.", req.Role, clientRow{ClientRights: req.ClientRights}.Scope())},
 		Commands: equivalentCommand(slices.Concat([]string{"access", "create", "--no-context", "--role", string(req.Role)},
-			option("--stack", req.Stacks...), option("--expires", v.text("expires")), []string{req.Name})...),
+			option("--stack", req.Stacks...), option("--expires", expires), []string{req.Name})...),
 	}
+	c.dryRun = swarmDryRun(skepapi.DryRun{
+		NewClient: &cluster.Grant{Name: req.Name, ClientRights: req.ClientRights, Expires: req.Expires},
+		Client:    req.Name, Password: v.content("password"),
+	})
+
 	c.apply = func(ctx context.Context) ([]string, error) {
 		var added struct{ Token string }
 		err := v.call(ctx, "POST", "/skep/access/create", nil, req, &added)
@@ -124,7 +136,8 @@ func addClient(_ context.Context, v *visit) (*change, error) {
 		c.results = []labelled{{"Its token, which is not shown again:", added.Token}}
 		return nil, err
 	}
-	return c, req.Validate()
+
+	return c, nil
 }
 
 func removeClient(_ context.Context, v *visit) (*change, error) {

@@ -47,7 +47,7 @@ func addTarget(ctx context.Context, v *visit) (*change, error) {
 	c := &change{
 		Title: "Add the backup target " + req.Name, Button: "Add", Said: req.Name + " was added", URL: Path + "backups",
 		Warning: "Keep the passphrase and the credentials outside of the swarm: nothing can be restored without them.",
-		Notes:   []string{"The target is tested first. The swarm's state and the images that are in no registry are then backed up there."},
+		Notes:   []string{"The swarm's state and the images that are in no registry are backed up there."},
 		Commands: equivalentCommand(slices.Concat([]string{"backup", "target", "add"}, option("--access-key", req.AccessKey),
 			fileOption("--secret-key-file", req.SecretKey), option("--region", req.Region), fileOption("--ca-cert", req.CACert),
 			fileOption("--ssh-key", req.SSHKey), option("--host-key", req.HostKey), []string{req.Name, req.URL})...),
@@ -55,6 +55,7 @@ func addTarget(ctx context.Context, v *visit) (*change, error) {
 	if at := slices.IndexFunc(all, func(t skepapi.TargetStatus) bool { return t.Name == req.Name }); at >= 0 {
 		c.Warning, c.Button = "A target with this name exists, at "+all[at].URL+". This changes it. "+c.Warning, "Change"
 	}
+	c.dryRun = swarmDryRun(skepapi.DryRun{Target: &req})
 	c.apply = func(ctx context.Context) ([]string, error) {
 		var added skepapi.TargetStatus
 		err := v.call(ctx, "POST", pathTargets, nil, req, &added)

@@ -35,6 +35,8 @@ type change struct {
 
 	// direct means that it needs no confirmation unless it has a warning, since it changes nothing that runs.
 	direct bool
+	// dryRun is sent before the preview is shown, so that the preview fails if apply would. It may be nil.
+	dryRun *dryRun
 	// results are set by apply. They are shown once, for the user to copy.
 	results []labelled
 	// apply makes the change and returns further notes for the user, such as warnings. If it is nil, there is
@@ -117,6 +119,11 @@ func (h *Handler) change(plan func(context.Context, *visit) (*change, error)) ht
 		}
 		stamp, confirmed := c.stamp(), r.PostFormValue("apply")
 		if c.apply == nil || confirmed != stamp && (!c.direct || c.Warning != "") {
+			if err := c.dryRun.send(r.Context(), v.source); err != nil {
+				h.fail(w, v, err)
+				return
+			}
+
 			h.showChange(w, v, planned{change: c, Action: r.URL.Path, Fields: fieldsOf(r), Stamp: stamp, Differ: confirmed != ""})
 			return
 		}

@@ -92,6 +92,10 @@ func (d *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if strings.HasSuffix(path, "/dry-run") {
+		w.WriteHeader(http.StatusNoContent)
+		return
+	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		body, _ := io.ReadAll(r.Body)
 		d.changes = append(d.changes, r.Method+" "+path+" "+string(body)+r.URL.Query().Get("name"))

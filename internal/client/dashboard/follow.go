@@ -191,6 +191,15 @@ func planSource(ctx context.Context, v *visit, name string, draft bool) (*change
 			c.warn("The seal replaces the tasks of " + joinNames(trial.Replacing) + ".")
 		}
 	}
+
+	requests := s.values.requests(ctx, v.source, s.seal)
+	if draft {
+		requests.Draft = &s.follow
+	} else {
+		requests.Follow = &s.follow
+	}
+	c.dryRun = stackDryRun(name, requests)
+
 	c.apply = func(ctx context.Context) ([]string, error) { return nil, s.run(ctx, v, name) }
 	return c, nil
 }

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -12,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -59,7 +61,8 @@ func enableHTTPS(_ context.Context, v *visit) (*change, error) {
 	gatewayclient.SetDomain(&spec, domain)
 	return &change{
 		Title: "Turn on HTTPS", Button: "Turn on", Said: "The gateway is starting", URL: Path + "stacks", Commands: equivalentCommand(words...),
-		Notes: []string{"The gateway starts on every node, and takes the ports 80 and 443.", issuer},
+		Notes:  []string{"The gateway starts on every node, and takes the ports 80 and 443.", issuer},
+		dryRun: proposalDryRun(skepapi.Proposal{Services: []skepapi.ProposedService{{Spec: spec}}}),
 		apply: func(ctx context.Context) ([]string, error) {
 			_, err := v.API.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
 			return nil, err
@@ -82,5 +85,11 @@ func setDomain(ctx context.Context, v *visit) (*change, error) {
 		},
 	}
 	c.compare("domain", gateway.Spec.Labels[labels.GatewayDomain], domain)
+
+	spec := gateway.Spec
+	spec.Labels = maps.Collect(maps.All(spec.Labels)) // the service is from a cached list
+	gatewayclient.SetDomain(&spec, domain)
+	c.dryRun = proposalDryRun(skepapi.Proposal{Services: []skepapi.ProposedService{{ID: gateway.ID, Spec: spec}}})
+
 	return c, nil
 }

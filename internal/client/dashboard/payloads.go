@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // payloadForm returns the form for a new secret or config. noun is "secret" or "config".
@@ -38,6 +39,12 @@ func addPayload(noun string) func(context.Context, *visit) (*change, error) {
 		}
 		flags := option("--label", labelLines(spec.Labels)...)
 		c.Commands = equivalentCommand(slices.Concat([]string{noun, "create"}, flags, []string{spec.Name, "FILE"})...)
+
+		c.dryRun = proposalDryRun(skepapi.Proposal{Secrets: []swarm.SecretSpec{spec}})
+		if noun == "config" {
+			c.dryRun = proposalDryRun(skepapi.Proposal{Configs: []swarm.ConfigSpec{{Annotations: spec.Annotations, Data: spec.Data}}})
+		}
+
 		c.apply = v.request("POST", "/"+noun+"s/create", spec)
 		return c, nil
 	}

@@ -250,6 +250,9 @@ func setUpStack(ctx context.Context, v *visit) (*change, error) {
 	}
 	survey := git.Follow.Survey
 	v.PostForm.Set("backup", schedules[v.text("schedule")]) // editOfValues reads the schedule from this field
+	if v.text("host") == "none" {                           // as the field suggests
+		v.PostForm.Set("host", "")
+	}
 	if survey.Implied && v.text("host") == "" && survey.Site.HostName != "" {
 		return nil, errs.Invalidf("a project without a Compose file is always served, at %s unless you enter another host name", survey.Site.HostName)
 	} else if v.text("host") == "" && v.text("port") != "" {
@@ -299,6 +302,7 @@ func setUpStack(ctx context.Context, v *visit) (*change, error) {
 	sealed := v.seal(ctx, name)
 	if sealed != nil {
 		c.Notes = append(c.Notes, sealNote(*sealed))
+		c.dryRun = stackDryRun(name, values.requests(ctx, v.source, &seal))
 	}
 	c.apply = func(ctx context.Context) ([]string, error) {
 		if sealed != nil {

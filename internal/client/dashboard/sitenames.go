@@ -89,10 +89,14 @@ func addSiteNames(ctx context.Context, v *visit) (*change, error) {
 	for _, host := range hosts {
 		c.Steps = append(c.Steps, step{Sign: "+", Verb: "add", Kind: "host name", Name: host})
 	}
+
+	requests := skepapi.StackDryRun{Settings: &skepapi.SettingsChange{AddHostNames: hosts}}
 	if len(unsealed) > 0 {
+		requests.Seal = &skepapi.SealRequest{Add: cluster.SealLists{HostNames: unsealed}}
 		c.Notes = append(c.Notes, "The seal of the stack then allows "+joinNames(unsealed)+".")
 		c.Commands = slices.Concat(equivalentCommand(append([]string{"stack", "seal", name}, option("--host-name", unsealed...)...)...), c.Commands)
 	}
+	c.dryRun = stackDryRun(name, requests)
 	warnWithoutGateway(ctx, v.source, c)
 
 	c.apply = func(ctx context.Context) (notes []string, _ error) {
@@ -167,11 +171,13 @@ func removeSiteName(ctx context.Context, v *visit) (*change, error) {
 		return nil, err
 	}
 
+	req := skepapi.SettingsChange{RemoveHostNames: []string{host}}
 	c := &change{
 		Title: "Remove the host name " + host, Button: "Remove", Danger: true, Said: host + " was removed",
 		Notes:    []string{"It stops leading to " + name + " at once, unless the files of the stack have it too."},
 		Commands: equivalentCommand("stack", "set", name, "--host-name-rm", host),
-		apply:    v.request("POST", stackRoute(name, "settings"), skepapi.SettingsChange{RemoveHostNames: []string{host}}),
+		apply:    v.request("POST", stackRoute(name, "settings"), req),
+		dryRun:   stackDryRun(name, skepapi.StackDryRun{Settings: &req}),
 	}
 	if host == settings.MainHostName {
 		c.warn("It is the main name. The redirects end, but browsers that remember one still go there.")
@@ -183,11 +189,13 @@ func removeSiteName(ctx context.Context, v *visit) (*change, error) {
 // setMainName redirects the names of a site to the posted one. If that is empty, it ends the redirects.
 func setMainName(_ context.Context, v *visit) (*change, error) {
 	name, host := v.PathValue("name"), v.text("host")
+	req := skepapi.SettingsChange{MainHostName: &host}
 	c := &change{
 		Title: "Make " + host + " the main name of " + name, Button: "Redirect", Said: "The other names redirect to " + host,
 		Notes:    []string{"The other names of its site redirect to it at once, with path and query. Browsers remember the redirect."},
 		Commands: equivalentCommand("stack", "set", name, "--main-host-name", host),
-		apply:    v.request("POST", stackRoute(name, "settings"), skepapi.SettingsChange{MainHostName: &host}),
+		apply:    v.request("POST", stackRoute(name, "settings"), req),
+		dryRun:   stackDryRun(name, skepapi.StackDryRun{Settings: &req}),
 	}
 	if host == "" {
 		c.Title, c.Button, c.Said = "End the redirects of "+name, "End the redirects", "No host name redirects to another"

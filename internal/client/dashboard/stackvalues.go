@@ -166,9 +166,11 @@ func (e *valuesEdit) addStep(kind, name string, set bool) {
 // hostName returns the host name that the edit sets, or "".
 func (e *valuesEdit) hostName() string { return cmp.Or(e.Site, &cluster.StackSite{}).HostName }
 
-// describe adds the edit to a preview, with what the swarm lacks for it.
+// describe adds the edit to a preview, with its dry run and with what the swarm lacks for it.
 func (e *valuesEdit) describe(ctx context.Context, s *source, c *change) {
 	c.Steps = slices.Concat(e.steps, c.Steps)
+	c.dryRun = stackDryRun(e.stack, e.requests(ctx, s, nil))
+
 	if e.hostName() != "" {
 		warnWithoutGateway(ctx, s, c)
 	}
@@ -179,18 +181,38 @@ func (e *valuesEdit) describe(ctx context.Context, s *source, c *change) {
 	}
 }
 
-// store sends the edit. For an admin, it first adds a new host name to the stack's seal.
-func (e *valuesEdit) store(ctx context.Context, s *source) error {
+// requests returns the requests that store the edit. For an admin, they add a new host name to the stack's seal. seal is
+// another change of the seal that comes first, or nil.
+func (e *valuesEdit) requests(ctx context.Context, s *source, seal *skepapi.SealRequest) skepapi.StackDryRun {
+	requests := skepapi.StackDryRun{Seal: seal}
 	if len(e.steps) == 0 {
+		return requests
+	}
+
+	requests.Values = &e.ValuesChange
+	if hosts := outsideOfSeal(ctx, s, e.stack, e.hostName()); len(hosts) > 0 && s.can(ctx).Administer {
+		extended := *cmp.Or(seal, &skepapi.SealRequest{})
+		extended.Add.HostNames = slices.Concat(extended.Add.HostNames, hosts)
+		requests.Seal = &extended
+	}
+
+	return requests
+}
+
+// store sends the edit.
+func (e *valuesEdit) store(ctx context.Context, s *source) error {
+	requests := e.requests(ctx, s, nil)
+	if requests.Values == nil {
 		return nil
 	}
-	if hosts := outsideOfSeal(ctx, s, e.stack, e.hostName()); len(hosts) > 0 && s.can(ctx).Administer {
-		req := skepapi.SealRequest{Add: cluster.SealLists{HostNames: hosts}}
-		if err := s.call(ctx, "POST", stackRoute(e.stack, "seal"), nil, req, nil); err != nil {
+
+	if requests.Seal != nil {
+		if err := s.call(ctx, "POST", stackRoute(e.stack, "seal"), nil, requests.Seal, nil); err != nil {
 			return err
 		}
 	}
-	return s.call(ctx, "POST", stackRoute(e.stack, "values"), nil, e.ValuesChange, nil)
+
+	return s.call(ctx, "POST", stackRoute(e.stack, "values"), nil, requests.Values, nil)
 }
 
 // removal returns the change that removes what the edit has set.

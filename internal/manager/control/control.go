@@ -59,7 +59,10 @@ type API struct {
 
 // New returns the API of a manager.
 func New(st *store.Store, raft Raft, forward calls.Forwarder, log *slog.Logger) *API {
-	return calls.Add(calls.New(st, raft, forward), func(t *calls.Table) *API {
+	table := calls.New(st, raft, forward)
+	table.TrialRaft = func(fork *store.Store) calls.Raft { return trialRaft{fork} }
+
+	return calls.Add(table, func(t *calls.Table) *API {
 		services := &Services{calls: t, store: t.Store, log: log}
 		a := &API{
 			Swarm:     &Swarm{calls: t, store: t.Store, raft: raft, log: log},
@@ -81,6 +84,9 @@ func New(st *store.Store, raft Raft, forward calls.Forwarder, log *slog.Logger) 
 		return a
 	})
 }
+
+// WithDryRun returns a context whose writes change only a copy of the state; see calls.WithDryRun.
+func WithDryRun(ctx context.Context) context.Context { return calls.WithDryRun(ctx) }
 
 // none is an empty request or answer.
 type none struct{}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/pbkdf2"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -13,6 +14,8 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/containerd/errdefs"
 
 	"github.com/skep-dev/skep/internal/api/advice"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -73,7 +76,11 @@ func (a *API) putTarget(ctx context.Context, r skepapi.TargetRequest) (status sk
 		return status, err
 	}
 	old := store.BackupTargets.Named(v, t.Name)
-	repo, id, err := a.tryTarget(ctx, t, old == nil && !t.ReadOnly && (r.TakeOver || !v.Cluster().InDrill()))
+	create := old == nil && !t.ReadOnly && (r.TakeOver || !v.Cluster().InDrill())
+	repo, id, err := a.tryTarget(ctx, t, create && !a.calls.IsDryRun())
+	if _, isEmpty := errors.AsType[emptyTargetError](err); isEmpty && create && a.calls.IsDryRun() {
+		return status, nil
+	}
 	if err != nil {
 		return status, err
 	}
@@ -87,6 +94,10 @@ func (a *API) putTarget(ctx context.Context, r skepapi.TargetRequest) (status sk
 	if err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) { return storeTarget(v, *t, old, r.TakeOver, snapshots) }); err != nil {
 		return status, err
 	}
+	if a.calls.IsDryRun() { // what follows writes to the target
+		return status, nil
+	}
+
 	var repositories rekeyed
 	if r.NewPassphrase != "" {
 		repositories, err = a.changePassphrase(ctx, t.Name, r.Passphrase, r.NewPassphrase)
@@ -251,6 +262,13 @@ func (a *API) tryTarget(ctx context.Context, t *cluster.BackupTarget, create boo
 	return repo, id, nil
 }
 
+// emptyTargetError means that a target has no repository with the state.
+type emptyTargetError struct{ url string }
+
+func (e emptyTargetError) Error() string { return e.url + " has no backups of skep" }
+
+func (emptyTargetError) Unwrap() error { return errdefs.ErrInvalidArgument }
+
 // openTarget returns the repository with the state and its id, and sets the target's Secret and HostKey. It initializes
 // an empty target if create is set.
 func openTarget(ctx context.Context, runner *restic.Runner, t *cluster.BackupTarget, create bool) (repo *restic.Repo, id string, err error) {
@@ -263,7 +281,7 @@ func openTarget(ctx context.Context, runner *restic.Runner, t *cluster.BackupTar
 	}
 	switch {
 	case restic.Code(err) == restic.CodeNoRepository:
-		return nil, "", errs.Invalidf("%s has no backups of skep", t.URL)
+		return nil, "", emptyTargetError{t.URL}
 	case restic.Code(err) == restic.CodeWrongPassword:
 		return nil, "", errs.Invalidf("%s has backups with another passphrase", t.URL)
 	case err != nil:

@@ -120,6 +120,8 @@ var elsewhere = map[string]string{
 	"POST /skep/stacks/{name}/build":                   "makes images",
 	"PUT /skep/files/{name}":                           "makes images",
 	"POST /skep/paths":                                 "changes nothing",
+	"POST /skep/dry-run":                               "changes nothing",
+	"POST /skep/stacks/{name}/dry-run":                 "changes nothing",
 	"POST /swarm/check":                                "changes nothing",
 	"POST /swarm/restore":                              "TestBackup",
 	"POST /commit":                                     "makes images, which have tests of their own",

@@ -47,9 +47,13 @@ type Table struct {
 	raft Raft
 	// Forwarder reaches the leader.
 	Forwarder Forwarder
-	calls     map[string]call // by name
-	parts     []func(*Table)  // register the calls; see Add
-	disk      onDisk
+	// TrialRaft returns a group that applies proposals only to a copy of the state. If it is nil, dry runs fail.
+	TrialRaft func(fork *store.Store) Raft
+
+	calls    map[string]call // by name
+	parts    []func(*Table)  // register the calls; see Add
+	disk     onDisk
+	isDryRun bool
 }
 
 // ErrNoCluster is the error of a call that finds the store empty.
@@ -63,6 +67,7 @@ func New(st *store.Store, raft Raft, forward Forwarder) *Table {
 	t := &Table{Store: st, raft: raft, Forwarder: forward, calls: map[string]call{}}
 	t.disk.ioLock = keylock.NewMutex()
 	Register(t, "swarm.index", LeaderOnly, t.index)
+	Register(t, dryRunCall, LeaderOnly, t.dryRun)
 	return t
 }
 
@@ -146,6 +151,10 @@ func (t *Table) Handle(ctx context.Context, name string, body []byte) ([]byte, e
 // Ask runs a call of this manager's clients here or on the leader, depending on its kind.
 func Ask[Req, Resp any](ctx context.Context, t *Table, name string, req Req, f func(context.Context, Req) (Resp, error)) (Resp, error) {
 	k := t.calls[name].Kind
+	if writes, isDryRun := ctx.Value(dryRunKey{}).(*[]dryCall); isDryRun && k.Writes {
+		return askDryRun[Resp](ctx, t, writes, name, req)
+	}
+
 	if t.raft.IsLeader() && (k.Writes || t.raft.VerifyLeader(ctx) == nil) {
 		if resp, err := f(ctx, req); !errors.Is(err, errs.ErrNotLeader) {
 			return resp, err

@@ -1,0 +1,87 @@
+package scenarios
+
+import (
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-dev/skep/test/hosts/fixtures/browser"
+	"github.com/skep-dev/skep/test/hosts/fleet"
+)
+
+// wantRefusal fills in the form of a page, and checks that its preview is refused with a text.
+func wantRefusal(t *testing.T, b *browser.Browser, page, text string, fields ...string) {
+	t.Helper()
+	b.Open(page)
+	b.Fill(fields...)
+	b.Press(preview)
+
+	if !b.Has("This did not work", text) {
+		t.Errorf("%s with %q is not refused with %q:\n%s", page, fields, text, b.Text())
+	}
+}
+
+func TestAPreviewFailsIfItsConfirmationWould(t *testing.T) {
+	inSwarm(t, "m1 m2", func(t *testing.T, f *fleet.Fleet) {
+		const passphrase = "correct horse battery"
+		b := browser.Dashboard(f, "m2", "root", "--role admin") // m2 has to ask the leader
+
+		wantRefusal(t, b, "/ui/https", "no domain", "Domain for applications", "no domain", "Your email address", "ann@shop.org")
+		f.Do("m1", "gateway enable --no-acme")
+		wantRefusal(t, b, "/ui/https", "no domain", "Domain for applications", "no domain")
+
+		wantRefusal(t, b, "/ui/access/add", "root", "Name", "root")
+		wantRefusal(t, b, "/ui/access/add", "at least 10 characters", "Name", "ann", "Password for the dashboard", "short")
+		wantRefusal(t, b, "/ui/alerts/receivers/add", "URL", "Name", "phone", "URL", "nowhere")
+		for _, path := range []string{"backups", "/no/such/share"} {
+			wantRefusal(t, b, "/ui/backups/targets/add", "path", "Name", "share", "URL", path, "Passphrase", passphrase, "Passphrase again", passphrase)
+		}
+
+		f.Do("m1", "secret create key "+f.File("x"))
+		wantRefusal(t, b, "/ui/secrets/add", "key", "Name", "key", "Content", "y")
+
+		f.Do("m1", "service create -d --name wiki --http-host wiki.test --http-tls local site")
+		f.Do("m1", "stack deploy --resolve-image never -c "+f.File(plainSiteFile)+" shop")
+		wantRefusal(t, b, hostNamesTab, "another service has it", "Add host names", "wiki.test")
+		f.Do("m1", "stack seal shop --image site --host-name shop.test")
+		time.Sleep(time.Minute) // until the dashboard reads the seals again
+		wantRefusal(t, b, hostNamesTab, "wiki", "Add host names", "wiki.test")
+		wantRefusal(t, b, settingsTab, "wiki", "Host name", "wiki.test")
+		wantRefusal(t, b, "/ui/stacks/shop/follow", "unknown forge", "Repository", "https://git.test/shop", "Commit statuses", "cvs")
+	})
+}
+
+func TestAPreviewLeavesNoTrace(t *testing.T) {
+	inPlainSite(t, func(t *testing.T, f *fleet.Fleet, b *browser.Browser) {
+		const passphrase = "correct horse battery"
+		f.Do("m1", "stack seal shop --image site --host-name shop.test")
+		time.Sleep(time.Minute) // until the dashboard reads the seals again
+
+		b.Open("/ui/access/add")
+		b.Fill("Name", "trial", "Expires after", "never", "Password for the dashboard", passphrase)
+		b.Press(preview)
+		b.WantStatus(http.StatusOK)
+
+		b.Open(hostNamesTab)
+		b.Fill("Add host names", "trial.test")
+		b.Press(preview)
+		b.WantStatus(http.StatusOK)
+
+		share := t.TempDir()
+		b.Open("/ui/backups/targets/add")
+		b.Fill("Name", "trial", "URL", share, "Passphrase", passphrase, "Passphrase again", passphrase)
+		b.Press(preview)
+		b.WantStatus(http.StatusOK)
+
+		if files, err := os.ReadDir(share); err != nil || len(files) > 0 {
+			t.Errorf("the target has %v: %v", files, err)
+		}
+		for _, command := range []string{"access ls", "backup target ls", "stack seal shop", "service inspect shop_web"} {
+			if out := f.Do("m1", command); strings.Contains(out, "trial") {
+				t.Errorf("%s prints:\n%s", command, out)
+			}
+		}
+	})
+}
