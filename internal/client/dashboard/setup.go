@@ -178,7 +178,7 @@ func variableInputs(survey *cluster.Survey, stored cluster.StackValues) []input 
 		}
 		all = append(all, in)
 	}
-	more := input{Name: "variables", Label: "More variables", Kind: kindLines, Example: "NAME=value, one a line", Hint: "You can paste a .env."}
+	more := input{Name: "variables", Label: "More variables", Kind: kindLines, Example: "NAME=value, one a line", Hint: "You can paste a .env. In this form, ${NAME} is replaced by the value of that variable."}
 	if needs(cluster.NeedsVariable, "") && len(all) == 1 { // .env is missing, and the form has only its heading so far
 		more.Required, more.Hint = true, "The file reads .env, which the repository lacks. Paste its lines here."
 	}
@@ -212,33 +212,21 @@ func backupInputs(survey *cluster.Survey, stored string) []input {
 	}
 }
 
-var reference = regexp.MustCompile(`\$\{\w+\}`)
-
-// completeVariables sets the required variables that have no value to "", since the commit would be held otherwise. In
-// examples that the user has left unchanged, it replaces ${NAME}, since stored values are literal.
+// completeVariables sets the required variables that have no value to "", since the commit would be held otherwise. It
+// then replaces the references between variables, since stored values are literal.
 func (e *valuesEdit) completeVariables(survey *cluster.Survey) error {
-	room := skepapi.MaxStackValues // bytes that replacements may add; examples that refer to each other can grow exponentially
-	replace := func(ref string) string {
-		name := ref[len("${") : len(ref)-len("}")]
-		value := *cmp.Or(e.Variables[name], &ref) // a reference stays if the form does not set its variable
-		if room -= len(value); room < 0 {
-			return ""
-		}
-		return value
-	}
+	examples := map[string]string{}
 	for _, x := range survey.Variables {
+		examples[x.Name] = x.Example
+
 		_, stored := e.old.Variables[x.Name]
-		if value := e.Variables[x.Name]; value == nil && x.Required && !stored {
+		if e.Variables[x.Name] == nil && x.Required && !stored {
 			e.Variables[x.Name] = new("")
 			e.addStep("empty variable", x.Name, true) // as set, not as removed
-		} else if value != nil && *value == x.Example {
-			*value = reference.ReplaceAllStringFunc(*value, replace)
 		}
 	}
-	if room < 0 {
-		return errs.Invalidf("with ${NAME} replaced, the variables would have more than %d KiB", skepapi.MaxStackValues>>10)
-	}
-	return nil
+
+	return replaceReferences(e.Variables, e.old.Variables, examples)
 }
 
 // setUpStack stores what the form of a draft has, and deploys its commit.

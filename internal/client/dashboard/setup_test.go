@@ -70,3 +70,17 @@ func TestTheExampleOfAKeyWithSeveralLinesIsNotFilledIn(t *testing.T) {
 		t.Errorf("%+v", in)
 	}
 }
+
+func TestReferencesAreReplacedInValuesThatWereEdited(t *testing.T) {
+	d := swarmWithDraft()
+	d.answers["/skep/stacks/blog/values"] = `{"Variables":{"STORED":"s"}}`
+	b := open(t, d)
+	_, page := b.get("/ui/stacks/blog")
+
+	plan, _ := b.confirm("/ui/stacks/blog/setup", filled(page, "service", "web", "publish.5432", "yes", "secret.key", "k",
+		"variable.DB_PASSWORD", "pa$URL", "variable.URL", "db://${DB_PASSWORD}@db",
+		"variables", "A=${URL}/${STORED}:${PORT:-5432}\nLOOP=${LOOP}\nOPEN=${UNKNOWN}"))
+
+	contains(t, plan, "stored as text, in LOOP", "OPEN.")
+	contains(t, d.sent(t, "POST /skep/stacks/blog/values"), `"URL":"db://pa$URL@db"`, `"A":"db://pa$URL@db/s:5432"`, `"LOOP":"${LOOP}"`)
+}

@@ -171,6 +171,7 @@ func (e *valuesEdit) describe(ctx context.Context, s *source, c *change) {
 	c.Steps = slices.Concat(e.steps, c.Steps)
 	c.dryRun = stackDryRun(e.stack, e.requests(ctx, s, nil))
 
+	warnOfReferences(e.Variables, c)
 	if e.hostName() != "" {
 		warnWithoutGateway(ctx, s, c)
 	}
