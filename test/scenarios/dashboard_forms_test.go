@@ -85,3 +85,27 @@ func TestAPreviewLeavesNoTrace(t *testing.T) {
 		}
 	})
 }
+
+func TestAVariableWithSeveralLinesIsShownAndEdited(t *testing.T) {
+	inPlainSite(t, func(t *testing.T, _ *fleet.Fleet, b *browser.Browser) {
+		const page = "/ui/stacks/shop/values?reveal=1"
+		b.Open(page)
+		b.Fill("Add variables", `NOTE="first\ncost \$5"`)
+		b.Change(preview, "NOTE", "Save and apply")
+
+		b.Open(page)
+		if got := b.Value("NOTE"); got != "first\ncost $5" {
+			t.Errorf("the field has %q", got)
+		}
+		b.Press(preview)
+		b.Sees("nothing was changed")
+
+		b.Open(page)
+		b.Fill("NOTE", "one\ntwo")
+		b.Change(preview, "NOTE", "Save and apply")
+		b.Open(page)
+		if got := b.Value("NOTE"); got != "one\ntwo" {
+			t.Errorf("after an edit, the field has %q", got)
+		}
+	})
+}

@@ -171,6 +171,10 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (h *Handler) signedIn(serve func(http.ResponseWriter, *http.Request, *visit)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		session, err := h.Authenticate(r)
+		if errdefs.IsUnavailable(err) && wantsStream(r) {
+			newStream(w) // a browser connects again after an empty stream, but not after an error
+			return
+		}
 		if err != nil {
 			if errdefs.IsUnauthorized(err) && h.Sessions != nil && r.Method == http.MethodGet && !wantsStream(r) {
 				http.Redirect(w, r, signInPath, http.StatusSeeOther)

@@ -14,6 +14,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
@@ -197,7 +200,7 @@ func (h *Handler) follow(w http.ResponseWriter, v *visit, p page) {
 		began := time.Now()
 		shown, err := p(v.Context(), v)
 		if err != nil {
-			if v.Context().Err() != nil {
+			if v.Context().Err() != nil || isUnreachable(err) { // the browser keeps the page, says so, and connects again
 				return
 			}
 			shown = errorView(err, status(err))
@@ -218,6 +221,11 @@ func (h *Handler) follow(w http.ResponseWriter, v *visit, p page) {
 			return
 		}
 	}
+}
+
+// isUnreachable reports whether a request has failed because the daemon does not answer, as during its restart.
+func isUnreachable(err error) bool {
+	return client.IsErrConnectionFailed(err) || rawapi.IsNoAnswer(err)
 }
 
 // wait returns after a wake-up, but not before least, and at most after most. It reports false if

@@ -30,6 +30,7 @@ type valueRow struct {
 	Noun, Name string
 	Value      string // empty unless it is shown
 	Shown      bool
+	HasLines   bool // an input element would drop its line breaks
 	Missing    bool // it is not stored
 	State      overview.Status
 }
@@ -84,8 +85,9 @@ func readVariables(ctx context.Context, v *visit, s *stackView) (any, error) {
 		t.Rows = missingValues(s.Git.Runs.Newest(), in.StackValues)
 	}
 	for _, name := range slices.Sorted(maps.Keys(in.Variables)) {
-		row := valueRow{Noun: "variable", Name: name}
-		if value := in.Variables[name]; t.Revealed && !strings.ContainsAny(value, "\r\n") { // a field would drop line breaks
+		value := in.Variables[name]
+		row := valueRow{Noun: "variable", Name: name, HasLines: strings.ContainsAny(value, "\r\n")}
+		if t.Revealed {
 			row.Value, row.Shown = value, true
 		}
 		t.Rows = append(t.Rows, row)

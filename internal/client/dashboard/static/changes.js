@@ -6,6 +6,8 @@ const dialog = /** @type {HTMLDialogElement} */ (document.getElementById("dialog
 let timer = 0;
 /** The form whose change the dialog shows. @type {HTMLFormElement | undefined} */
 let origin;
+/** The forms in which the user has typed, by their ids. @type {Map<string, Element>} */
+const edited = new Map();
 
 /** Shows a short message. @param {string} text */
 export function say(text) {
@@ -18,6 +20,7 @@ export function changes() {
 	const before = sessionStorage.getItem("said"); // by the page that led here
 	sessionStorage.removeItem("said");
 	if (before) say(before);
+	keepEditedForms();
 	document.addEventListener("submit", (e) => {
 		const form = /** @type {HTMLFormElement} */ (e.target);
 		const button = /** @type {HTMLButtonElement | null} */ (e.submitter);
@@ -26,6 +29,22 @@ export function changes() {
 		e.preventDefault();
 		send(form, button);
 	});
+}
+
+/** Puts an edited form back when the page has it again, after it has shown something else, such as an error. */
+function keepEditedForms() {
+	const main = /** @type {HTMLElement} */ (document.getElementById("main"));
+	main.addEventListener("input", (e) => {
+		const form = /** @type {Element} */ (e.target).closest("form.edit[id]");
+		if (form) edited.set(form.id, form);
+	});
+
+	const restore = () => {
+		for (const [id, form] of edited) {
+			if (!form.isConnected) document.getElementById(id)?.replaceWith(form);
+		}
+	};
+	new MutationObserver(restore).observe(main, { childList: true, subtree: true });
 }
 
 /**
@@ -50,6 +69,7 @@ async function send(form, button) {
 			}
 			say(all);
 			origin?.reset();
+			if (origin) edited.delete(origin.id);
 			refresh();
 			return;
 		}
