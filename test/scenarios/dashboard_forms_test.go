@@ -3,6 +3,7 @@ package scenarios
 import (
 	"net/http"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -107,5 +108,68 @@ func TestAVariableWithSeveralLinesIsShownAndEdited(t *testing.T) {
 		if got := b.Value("NOTE"); got != "one\ntwo" {
 			t.Errorf("after an edit, the field has %q", got)
 		}
+	})
+}
+
+func TestAnAdminAddsAndChangesAClient(t *testing.T) {
+	inPlainSite(t, func(t *testing.T, f *fleet.Fleet, b *browser.Browser) {
+		time.Sleep(time.Minute) // until the dashboard reads its lists again
+		b.Open("/ui/access/add")
+		b.Fill("Name", "alice", "Role", "admin", "Only these stacks", "shop, shpo")
+		b.Press(preview)
+		b.Sees("can still reach every host", "There is no stack shpo")
+		b.Lacks("There is no stack shop")
+		b.Press("Add")
+		b.Sees("It signs in at", dashboardOf(f, "m1"))
+
+		b.Open("/ui/access")
+		b.Sees("Clients sign in at " + dashboardOf(f, "m1"))
+		b.Row("alice").Follow("Role")
+		b.Fill("Role", "logs")
+		b.Change(preview, "skep access update --role logs alice", "Change")
+		b.Row("alice", "logs", "shop, shpo").Follow("Password")
+		b.Fill("New password", alicesPassword, "New password again", alicesPassword)
+		b.Change(preview, "Its sessions end", "Set")
+
+		afterPassword(f, dashboardOf(f, "m1")).Row("shop", "running")
+		wantRefusal(t, b, "/ui/access/password?name=alice", "at least 10 characters", "New password", "short", "New password again", "short")
+	})
+}
+
+func TestUsersChangeTheirOwnPasswords(t *testing.T) {
+	inSwarm(t, "m1 m2", func(t *testing.T, f *fleet.Fleet) {
+		const second, third = "the second password", "the third password"
+		serveAlice(f)
+		earlier := afterPassword(f, dashboardOf(f, "m1"))
+
+		b := browser.New(f, "m1")
+		change := func(present, next, code, answer string) {
+			t.Helper()
+			b.Open(dashboardOf(f, "m2") + "sign-in")
+			b.Follow("Change your password")
+			b.Fill("Name", "alice", "Present password", present, "New password", next, "New password again", next,
+				"Code, if you have a second factor", code)
+			b.Press("Change the password")
+			if !b.Has(answer) {
+				t.Fatalf("no %q in %s", answer, b)
+			}
+		}
+
+		change("not the password", second, "", "the name or the password is wrong")
+		change(alicesPassword, "short", "", "at least 10 characters")
+		change(alicesPassword, second, "", "Your password was changed")
+		time.Sleep(time.Minute) // until the managers have closed the connections of her sessions
+		earlier.Open("/ui/services")
+		earlier.Sees("Use a token")
+
+		b.Open("/ui/sign-in/second-factor")
+		b.Fill("Name", "alice", "Password", second)
+		b.Press("Continue")
+		secret := regexp.MustCompile(`\b[A-Z2-7]{32}\b`).FindString(b.Text())
+		enterCode(b, nextCode(f, secret), "Set up")
+
+		change(second, third, "", "the code is wrong")
+		change(second, third, nextCode(f, secret), "Your password was changed")
+		f.Prints("m1", "access log", "password changed")
 	})
 }

@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 // accessAnswer is the answer of GET /skep/access.
 type accessAnswer struct {
 	Remote struct {
+		signInAddresses
 		Port uint16
 		OIDC *struct{ Issuer string }
 	}
@@ -31,12 +33,30 @@ type accessAnswer struct {
 	}
 }
 
+// signInAddresses are the addresses at which the swarm serves the dashboard.
+type signInAddresses struct {
+	Gateway string   // empty if the gateways do not serve it
+	Hosts   []string // of the managers
+}
+
+// SignInURL returns the address that colleagues open, or "" if there is none.
+func (a signInAddresses) SignInURL() string {
+	host := cmp.Or(a.Gateway, cmp.Or(a.Hosts...))
+	if host == "" {
+		return ""
+	}
+
+	return "https://" + strings.TrimSuffix(host, ":443") + Path
+}
+
 // clientRow is a client with limited access in a list.
 type clientRow struct {
 	Name, By string
 	cluster.ClientRights
 	Expires time.Time
 	Expired bool
+
+	CanChangeRole, CanSetPassword bool
 }
 
 // Scope lists the stacks and labels to which the client is limited.
@@ -72,7 +92,10 @@ func showAccess(ctx context.Context, v *visit) (*view, error) {
 		} else if g.HasPassword {
 			by = "password, token or certificate"
 		}
-		rows = append(rows, clientRow{g.Name, by, g.ClientRights, g.Expires, g.Expired(time.Now())})
+		rows = append(rows, clientRow{
+			Name: g.Name, By: by, ClientRights: g.ClientRights, Expires: g.Expires, Expired: g.Expired(time.Now()),
+			CanChangeRole: true, CanSetPassword: g.Group == "" && g.Role != cluster.RoleWebhook,
+		})
 	}
 	for _, s := range answer.Sockets {
 		rows = append(rows, clientRow{Name: s.Path, By: "socket on this manager", ClientRights: s.ClientRights})
@@ -86,15 +109,14 @@ var clientForm = form{
 	Title: "Add a client", Action: "access/add", About: "A client is a colleague or a program with limited access.",
 	Inputs: []input{
 		{Name: "name", Label: "Name", Required: true, Half: true},
-		{Name: "role", Label: "Role", Options: []string{"read", "logs", "operate", "admin"}, Half: true,
-			Hint: "read sees lists, and logs also sees logs. operate also deploys, restores and removes, sees variables and opens terminals."},
+		roleInput(cluster.RoleRead),
 		{Name: "stacks", Label: "Only these stacks", Example: "the whole swarm", Half: true},
 		{Name: "expires", Label: "Expires after", Example: "never, or 720h", Half: true},
 		{Name: "password", Label: "Password for the dashboard", Kind: kindPassword, Hint: "Without one, the client signs in with its token."},
 	},
 }
 
-func addClient(_ context.Context, v *visit) (*change, error) {
+func addClient(ctx context.Context, v *visit) (*change, error) {
 	var req struct {
 		Name string
 		cluster.ClientRights
@@ -120,24 +142,54 @@ func addClient(_ context.Context, v *visit) (*change, error) {
 		Commands: equivalentCommand(slices.Concat([]string{"access", "create", "--no-context", "--role", string(req.Role)},
 			option("--stack", req.Stacks...), option("--expires", expires), []string{req.Name})...),
 	}
+	warnOfRights(req.ClientRights, c)
+	warnOfUnknownStacks(ctx, v.source, req.Stacks, c)
 	c.dryRun = swarmDryRun(skepapi.DryRun{
 		NewClient: &cluster.Grant{Name: req.Name, ClientRights: req.ClientRights, Expires: req.Expires},
 		Client:    req.Name, Password: v.content("password"),
 	})
 
 	c.apply = func(ctx context.Context) ([]string, error) {
-		var added struct{ Token string }
+		var added skepapi.Credentials
 		err := v.call(ctx, "POST", "/skep/access/create", nil, req, &added)
 		if at, password := "/skep/access/"+url.PathEscape(req.Name), v.content("password"); err == nil && password != "" {
 			if err = v.call(ctx, "POST", at+"/password", nil, map[string]string{"Password": password}, nil); err != nil {
 				err = errors.Join(err, v.call(ctx, "DELETE", at, nil, nil, nil)) // so that the form can be sent again
 			}
 		}
+
 		c.results = []labelled{{"Its token, which is not shown again:", added.Token}}
+		if address := (signInAddresses{added.Gateway, added.Hosts}).SignInURL(); address != "" {
+			c.results = append(c.results, labelled{"It signs in at:", address})
+		}
+
 		return nil, err
 	}
 
 	return c, nil
+}
+
+// warnOfRights adds a warning to a change that gives a client more than its stacks suggest.
+func warnOfRights(rights cluster.ClientRights, c *change) {
+	if rights.Role == cluster.RoleAdmin && rights.Scoped() {
+		c.warn("An admin of some stacks can still reach every host, and through them all other stacks. The role operate cannot.")
+	}
+}
+
+// warnOfUnknownStacks adds a warning to a change that names stacks without services or a seal. It is no error, since a
+// client may be about to deploy one.
+func warnOfUnknownStacks(ctx context.Context, s *source, names []string, c *change) {
+	_, services, err := s.stacks(ctx)
+	if err != nil { // the dry run reports it
+		return
+	}
+
+	for _, name := range names {
+		exists := len(services[name]) > 0 || s.seal(ctx, name) != nil || gitStatusOf(ctx, s, name).Active()
+		if !exists {
+			c.warn("There is no stack " + name + " yet. Check the spelling.")
+		}
+	}
 }
 
 func removeClient(_ context.Context, v *visit) (*change, error) {

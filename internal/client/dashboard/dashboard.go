@@ -97,6 +97,8 @@ func (h *Handler) routes() {
 		"alerts/receivers/add": formPage("alerts", "administer", receiverForm),
 		"backups/targets/add":  formPage("backups", "administer", targetForm),
 		"access/add":           formPage("access", "administer", clientForm),
+		"access/role":          showClientRole,
+		"access/password":      showClientPassword,
 		"secrets/add":          formPage("secrets", "change", payloadForm("secret")),
 		"configs/add":          formPage("configs", "change", payloadForm("config")),
 	} {
@@ -128,6 +130,8 @@ func (h *Handler) routes() {
 		"stacks/{name}/poll": pollStack, "stacks/{name}/redeploy": redeployStack, "stacks/{name}/values": setValues,
 		"stacks/{name}/accept": acceptRisks, "stacks/{name}/cancel": cancelRevision, "stacks/{name}/pause": pauseStack, "stacks/{name}/resume": resumeStack,
 
+		"access/role":                    setClientRole,
+		"access/password":                setClientPassword,
 		"services/{id}/keep":             h.keepDatabases,
 		"stacks/{name}/values/apply":     applyValues,
 		"stacks/{name}/hostnames/add":    addSiteNames,

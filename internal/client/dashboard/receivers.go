@@ -48,6 +48,7 @@ func addReceiver(ctx context.Context, v *visit) (*change, error) {
 	if slices.ContainsFunc(all, func(r skepapi.ReceiverStatus) bool { return r.Name == spec.Name }) {
 		c.Warning, c.Button = "A receiver with this name exists. This replaces its settings.", "Replace"
 	}
+	warnOfUnknownStacks(ctx, v.source, spec.Stacks, c)
 	c.dryRun = swarmDryRun(skepapi.DryRun{Receiver: &spec})
 	c.apply = func(ctx context.Context) ([]string, error) {
 		var added skepapi.ReceiverStatus

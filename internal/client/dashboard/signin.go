@@ -43,6 +43,9 @@ type Sessions interface {
 	// LacksSecondFactor reports whether the user of a session should be asked to set one up.
 	LacksSecondFactor(r *http.Request) bool
 
+	// ChangePassword replaces a user's password. code counts only if that has a second factor.
+	ChangePassword(r *http.Request, name, password, code, newPassword string) error
+
 	// These sign a browser in to a service behind the gateway, and not to the dashboard. service has the parameters of
 	// route.LoginPage. ServiceHost checks them; the other methods return the URL to redirect the browser to.
 	ServiceHost(service url.Values) (string, error)
@@ -71,6 +74,7 @@ func (h *Handler) signInRoutes() {
 	})
 	h.serviceSignInRoutes()
 	h.secondFactorRoutes()
+	h.passwordRoutes()
 	h.mux.HandleFunc("POST "+signOutPath, func(w http.ResponseWriter, r *http.Request) {
 		if err := h.origin.Check(r); err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)
@@ -164,10 +168,24 @@ type signInView struct {
 	Host                 string // of the service; empty for the dashboard
 	Closed               bool   // there is nothing to sign in to
 
-	Code    *skepapi.CodeRequired // if it is set, the form asks for a code and not for the password
-	Manage  bool                  // the form sets up or removes a second factor
-	Changed bool                  // it has done so
-	IsOn    bool                  // the password now has a second factor
+	Code   *skepapi.CodeRequired // if it is set, the form asks for a code and not for the password
+	Manage bool                  // the form sets up or removes a second factor
+	IsOn   bool                  // the password now has a second factor
+
+	NewPassword bool // the form changes the password
+	Changed     bool // the form has changed the second factor or the password
+}
+
+// Title returns the heading of the page.
+func (f signInView) Title() string {
+	switch {
+	case f.Manage:
+		return "Second factor"
+	case f.NewPassword:
+		return "Password"
+	}
+
+	return "Sign in"
 }
 
 // showSignIn shows the form of the dashboard.

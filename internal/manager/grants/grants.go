@@ -1,6 +1,7 @@
 package grants
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -217,21 +218,53 @@ const PasswordCost = 12
 type passwordReq struct {
 	Ref  string
 	Hash []byte
+	// If Former is set, the grant must still have this hash.
+	Former []byte `json:",omitempty"`
+}
+
+// CheckPassword returns an error if a new password is too short or too long.
+func CheckPassword(password string) error {
+	if utf8.RuneCountInString(password) < minPassword || len(password) > maxPassword {
+		return errs.Invalidf("a password has at least %d characters and at most %d bytes", minPassword, maxPassword)
+	}
+
+	return nil
+}
+
+func hashPassword(password string) ([]byte, error) {
+	if err := CheckPassword(password); err != nil {
+		return nil, err
+	}
+
+	return bcrypt.GenerateFromPassword([]byte(password), PasswordCost)
 }
 
 // SetPassword sets the password of a grant for the dashboard, or removes it if it is empty. The grant's sessions end.
 func (a *API) SetPassword(ctx context.Context, name, password string) (err error) {
 	r := passwordReq{Ref: name}
 	if password != "" {
-		if utf8.RuneCountInString(password) < minPassword || len(password) > maxPassword {
-			return errs.Invalidf("a password has at least %d characters and at most %d bytes", minPassword, maxPassword)
-		}
-		if r.Hash, err = bcrypt.GenerateFromPassword([]byte(password), PasswordCost); err != nil {
+		if r.Hash, err = hashPassword(password); err != nil {
 			return err
 		}
 	}
 	_, err = calls.Ask(ctx, a.calls, "grant.password", r, a.setPassword)
 	return err
+}
+
+// ReplacePassword is SetPassword for a user who has given the password of g. It fails if an admin has set another since.
+func (a *API) ReplacePassword(ctx context.Context, g *cluster.Grant, password string) error {
+	hash, err := hashPassword(password)
+	if err != nil {
+		return err
+	}
+
+	r := passwordReq{Ref: g.ID, Hash: hash, Former: g.PasswordHash}
+	if _, err := calls.Ask(ctx, a.calls, "grant.password", r, a.setPassword); err != nil {
+		return err
+	}
+
+	_, _ = a.calls.Follow(ctx, catchUpTime) // if this manager stays behind, the first sign-in fails
+	return nil
 }
 
 func (a *API) setPassword(ctx context.Context, r passwordReq) (none, error) {
@@ -242,6 +275,9 @@ func (a *API) setPassword(ctx context.Context, r passwordReq) (none, error) {
 		}
 		if old.Group != "" {
 			return nil, errs.Invalidf("access %s is for the group %s, whose members sign in through the OpenID provider", old.Name, old.Group)
+		}
+		if r.Former != nil && !bytes.Equal(r.Former, old.PasswordHash) {
+			return nil, errs.Conflictf("the password has been changed meanwhile")
 		}
 		g := *old
 		g.PasswordHash, g.Sessions = r.Hash, nil
