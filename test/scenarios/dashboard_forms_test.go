@@ -173,3 +173,24 @@ func TestUsersChangeTheirOwnPasswords(t *testing.T) {
 		f.Prints("m1", "access log", "password changed")
 	})
 }
+
+func TestASignInContinuesAtTheLinkAndIsOfferedWhenItEnds(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		serveAlice(f)
+
+		b := browser.New(f, "m1")
+		b.Open(dashboardOf(f, "m1") + "access/add")
+		signIn(b, "alice", "not the password")
+		signIn(b, "alice", alicesPassword)
+		b.Sees("A client is a colleague")
+
+		f.Do("m1", "access rotate --no-context alice")
+		time.Sleep(time.Minute) // until the manager has closed the connections of her session
+		b.Fill("Name", "bob")
+		b.Press(preview)
+		b.Sees("your session has ended")
+		b.Lacks("certificate")
+		signIn(b, "alice", alicesPassword)
+		b.Sees("Next steps")
+	})
+}

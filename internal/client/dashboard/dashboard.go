@@ -179,11 +179,11 @@ func (h *Handler) signedIn(serve func(http.ResponseWriter, *http.Request, *visit
 			newStream(w) // a browser connects again after an empty stream, but not after an error
 			return
 		}
+		if errdefs.IsUnauthorized(err) && h.Sessions != nil {
+			h.askToSignIn(w, r)
+			return
+		}
 		if err != nil {
-			if errdefs.IsUnauthorized(err) && h.Sessions != nil && r.Method == http.MethodGet && !wantsStream(r) {
-				http.Redirect(w, r, signInPath, http.StatusSeeOther)
-				return
-			}
 			h.fail(w, &visit{Request: r}, err)
 			return
 		}

@@ -58,9 +58,10 @@ type Sessions interface {
 func (h *Handler) signInRoutes() {
 	h.mux.HandleFunc("GET "+signInPath, func(w http.ResponseWriter, r *http.Request) { h.showSignIn(w, r, nil) })
 	h.mux.HandleFunc("POST "+signInPath, func(w http.ResponseWriter, r *http.Request) {
-		h.redirectOrShow(w, r, Path, h.signInByForm(w, r))
+		h.redirectOrShow(w, r, nextPage(r), h.signInByForm(w, r))
 	})
 	h.mux.HandleFunc("GET "+providerPath, func(w http.ResponseWriter, r *http.Request) {
+		storeNextPage(w, r)
 		page, err := h.Sessions.ProviderURL(w, r, "https://"+r.Host+callbackPath, nil)
 		h.redirectOrShow(w, r, page, err)
 	})
@@ -70,7 +71,7 @@ func (h *Handler) signInRoutes() {
 			h.continueToService(w, r, service, to, err)
 			return
 		}
-		h.redirectOrShow(w, r, Path, h.Sessions.SignInByProvider(w, r, "https://"+r.Host+callbackPath))
+		h.redirectOrShow(w, r, storedNextPage(r), h.Sessions.SignInByProvider(w, r, "https://"+r.Host+callbackPath))
 	})
 	h.serviceSignInRoutes()
 	h.secondFactorRoutes()
@@ -190,7 +191,10 @@ func (f signInView) Title() string {
 
 // showSignIn shows the form of the dashboard.
 func (h *Handler) showSignIn(w http.ResponseWriter, r *http.Request, failed error) {
-	h.showForm(w, r, failed, signInView{Action: signInPath, ProviderPage: providerPath, ByToken: r.PostForm.Has("token")})
+	next := nextPage(r)
+	h.showForm(w, r, failed, signInView{
+		Action: withNext(signInPath, next), ProviderPage: withNext(providerPath, next), ByToken: r.PostForm.Has("token"),
+	})
 }
 
 // showForm shows a form, with the error of the last attempt.

@@ -82,6 +82,8 @@ async function send(form, button) {
 			p.className = "note bad";
 			p.role = "alert";
 			p.textContent = text;
+			const signIn = answer.headers.get("Skep-Sign-In");
+			if (signIn) p.append(signInLink(signIn));
 			dialog.querySelector(".note.bad")?.remove();
 			if (!dialog.open) dialog.replaceChildren(title("This does not work"), closing());
 			dialog.querySelector("h2")?.after(p);
@@ -100,6 +102,15 @@ function title(text) {
 	h2.id = "dialog-title";
 	h2.textContent = text;
 	return h2;
+}
+
+/** Returns a link that signs in in another tab, so that this one keeps what was typed. @param {string} url */
+function signInLink(url) {
+	const a = document.createElement("a");
+	a.href = url;
+	a.target = "_blank";
+	a.textContent = "Sign in";
+	return a;
 }
 
 /** Returns a form that closes the dialog. */
