@@ -29,9 +29,9 @@ func TestAPreviewFailsIfItsConfirmationWould(t *testing.T) {
 		const passphrase = "correct horse battery"
 		b := browser.Dashboard(f, "m2", "root", "--role admin") // m2 has to ask the leader
 
-		wantRefusal(t, b, "/ui/https", "no domain", "Domain for applications", "no domain", "Your email address", "ann@shop.org")
+		wantRefusal(t, b, "/ui/https", "no domain", "Domain for stacks", "no domain", "Your email address", "ann@shop.org")
 		f.Do("m1", "gateway enable --no-acme")
-		wantRefusal(t, b, "/ui/https", "no domain", "Domain for applications", "no domain")
+		wantRefusal(t, b, "/ui/https", "no domain", "Domain for stacks", "no domain")
 
 		wantRefusal(t, b, "/ui/access/add", "root", "Name", "root")
 		wantRefusal(t, b, "/ui/access/add", "at least 10 characters", "Name", "ann", "Password for the dashboard", "short")
@@ -192,5 +192,20 @@ func TestASignInContinuesAtTheLinkAndIsOfferedWhenItEnds(t *testing.T) {
 		b.Lacks("certificate")
 		signIn(b, "alice", alicesPassword)
 		b.Sees("Next steps")
+	})
+}
+
+func TestRefusalsHaveNamesAsTypedAndNoNumbersOfRules(t *testing.T) {
+	inDashboard(t, "m1", func(t *testing.T, f *fleet.Fleet, b *browser.Browser) {
+		for _, name := range []string{"My Blog", "my/blog"} {
+			b.Open("/ui/follow")
+			b.Fill("Repository", "https://git.test/blog", "Name", name)
+			b.Press("Read the repository")
+			b.Sees(`"` + name + `"`)
+		}
+
+		f.Do("m1", "stack seal shop --image site")
+		wantRefusal(t, b, "/ui/deploy", "8080", "Name", "shop", "Compose file", `services: {web: {image: site, ports: ["8080:80"]}}`)
+		b.Lacks("(rule")
 	})
 }

@@ -172,7 +172,7 @@ func turnOnHTTPS(f *fleet.Fleet, b *browser.Browser, url string) visitors.Visito
 	ca := simca.Start(f, "m1", ninetyDays)
 	b.Open("/ui/stacks")
 	b.Follow("Turn on HTTPS")
-	b.Fill("Domain for applications", "example.com", "ACME directory of another CA", ca.Directory,
+	b.Fill("Domain for stacks", "example.com", "ACME directory of another CA", ca.Directory,
 		"Root certificate of that server", ca.RootPEM)
 	b.Change(preview, "ports 80 and 443", "Turn on")
 	return visitors.Visitor{URL: url, Roots: ca.Roots}

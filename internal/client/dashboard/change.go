@@ -8,14 +8,17 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"html/template"
 	"maps"
 	"net/http"
 	"net/url"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
@@ -91,6 +94,24 @@ type planned struct {
 	Stamp  string
 	Done   bool // the change was made, and Commands has its results
 	Differ bool // the user has confirmed a preview that is out of date
+}
+
+// utcTime matches a time in UTC as cluster.BackupTime writes it.
+var utcTime = regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC`)
+
+// Sentence returns a text of the change as HTML. Its times are elements that a script shows in local time, as in lists.
+func (planned) Sentence(text string) template.HTML {
+	escaped := template.HTMLEscapeString(withoutRuleNumbers(text))
+	marked := utcTime.ReplaceAllStringFunc(escaped, func(match string) string {
+		t, err := time.Parse(cluster.BackupTime, match)
+		if err != nil {
+			return match
+		}
+
+		return `<time data-exact datetime="` + t.Format(time.RFC3339) + `">` + match + `</time>`
+	})
+
+	return template.HTML(marked) //nolint:gosec // the text is escaped above
 }
 
 // field is a field of the form that is sent again with the user's consent.

@@ -93,7 +93,7 @@ func (h *Handler) routes() {
 		"containers/{id}": containerTab("logs"), "containers/{id}/logs": containerTab("logs"), "containers/{id}/terminal": containerTab("terminal"),
 		"volumes": showVolumes, "events": showEvents, "search": find,
 		"hostnames": showHostNames, "https": showHTTPS, "backups": showBackups, "access": showAccess, "audit": showAudit, "alerts": showAlerts,
-		"follow": formPage("stacks", "administer", newApplicationForm()), "stacks/{name}/follow": showSource,
+		"follow": formPage("stacks", "administer", newStackForm()), "stacks/{name}/follow": showSource,
 		"alerts/receivers/add": formPage("alerts", "administer", receiverForm),
 		"backups/targets/add":  formPage("backups", "administer", targetForm),
 		"access/add":           formPage("access", "administer", clientForm),

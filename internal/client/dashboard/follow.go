@@ -27,7 +27,7 @@ func showSource(ctx context.Context, v *visit) (*view, error) {
 	f := form{Title: "Source and seal of " + name, Action: "stacks/" + url.PathEscape(name) + "/follow", Unfolded: v.FormValue("seal") != ""}
 	spec := findGitStatus(all, name).spec()
 	if f.addSourceInputs(spec); findGitStatus(all, name).Draft() {
-		f.Button, f.About = "Read the repository", "For another name, discard the application and begin again."
+		f.Button, f.About = "Read the repository", "For another name, discard the stack and begin again."
 	}
 	f.Advanced = append(f.Advanced, []input{
 		{Name: "preview-branches", Label: "Branches with previews", Value: strings.Join(spec.Previews.Branches, " "), Example: "feature/*", Half: true},
@@ -159,9 +159,9 @@ func planSource(ctx context.Context, v *visit, name string, draft bool) (*change
 		Notes: []string{pushersNote},
 	}
 	exists := len(services[name]) > 0 || old.Active()
-	// The path has no name if the request comes from the form for a new application.
+	// The path has no name if the request comes from the form for a new stack.
 	if taken := exists && v.PathValue("name") == "" && !old.Draft(); taken && draft {
-		return nil, errs.Conflictf("there is an application %s already: choose another name", name)
+		return nil, errs.Conflictf("there is a stack %s already: choose another name", name)
 	} else if taken {
 		warnOfTakenName(name, c)
 	} else if draft {

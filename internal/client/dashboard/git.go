@@ -49,7 +49,7 @@ func (g gitStatus) subjectOf(commit string) string {
 func warnOfNextCommit(ctx context.Context, s *source, name string, c *change) bool {
 	active := gitStatusOf(ctx, s, name).Active()
 	if active {
-		c.warn("The stack " + name + " follows git, so the next commit undoes this. To keep it, change the repository or the application's variables.")
+		c.warn("The stack " + name + " follows git, so the next commit undoes this. To keep it, change the repository or the stack's variables.")
 	}
 	return active
 }

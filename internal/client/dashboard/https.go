@@ -19,12 +19,12 @@ import (
 
 // showHTTPS is the page that enables the gateway or, if that is done, changes its domain.
 func showHTTPS(ctx context.Context, v *visit) (*view, error) {
-	domain := input{Name: "domain", Label: "Domain for applications", Example: "apps.example.com",
-		Hint: "With a DNS record *.DOMAIN that leads to your servers, each application can be NAME.DOMAIN. " +
+	domain := input{Name: "domain", Label: "Domain for stacks", Example: "apps.example.com",
+		Hint: "With a DNS record *.DOMAIN that leads to your servers, each stack can be NAME.DOMAIN. " +
 			"Without a domain, the first one is served at a server's address, and others need host names of their own."}
 	f := form{
 		Title: "Turn on HTTPS", Action: "https",
-		About: "The gateway serves applications on the ports 80 and 443 of every node, and gets their certificates from Let's Encrypt. " +
+		About: "The gateway serves stacks on the ports 80 and 443 of every node, and gets their certificates from Let's Encrypt. " +
 			"Other CAs are under Advanced.",
 		Inputs: []input{{Name: "email", Label: "Your email address", Hint: "For the account at the CA."}, domain},
 		Advanced: []input{
@@ -77,8 +77,8 @@ func setDomain(ctx context.Context, v *visit) (*change, error) {
 	}
 	domain := v.text("domain")
 	c := &change{
-		Title: "Change the domain for applications", Button: "Change", Said: "The domain was changed", URL: Path + "hostnames",
-		Notes:    []string{"An application without a host name of its own moves at its next deploy."},
+		Title: "Change the domain for stacks", Button: "Change", Said: "The domain was changed", URL: Path + "hostnames",
+		Notes:    []string{"A stack without a host name of its own moves at its next deploy."},
 		Commands: equivalentCommand("gateway", "update", "--domain", domain),
 		apply: func(ctx context.Context) ([]string, error) {
 			return nil, stack.UpdateService(ctx, v.API, gateway.ID, func(spec *swarm.ServiceSpec) { gatewayclient.SetDomain(spec, domain) })

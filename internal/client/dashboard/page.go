@@ -171,7 +171,14 @@ func errorView(err error, code int) *view {
 var errorPrefixes = regexp.MustCompile(`Error response from daemon: |rpc error: code = \w+ desc = `)
 
 // message returns the text of an error for users.
-func message(err error) string { return errorPrefixes.ReplaceAllString(err.Error(), "") }
+func message(err error) string {
+	return withoutRuleNumbers(errorPrefixes.ReplaceAllString(err.Error(), ""))
+}
+
+// ruleNumber matches the number that the managers give to a rule of seals. No page lists these rules.
+var ruleNumber = regexp.MustCompile(` \(rule \d+\)`)
+
+func withoutRuleNumbers(text string) string { return ruleNumber.ReplaceAllString(text, "") }
 
 const (
 	minRenderInterval  = 300 * time.Millisecond // between two renderings of a page

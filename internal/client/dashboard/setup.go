@@ -15,10 +15,10 @@ import (
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-// newApplicationForm returns the form that asks for a repository. The page of the draft then asks for the rest.
-func newApplicationForm() form {
+// newStackForm returns the form that asks for a repository. The page of the draft then asks for the rest.
+func newStackForm() form {
 	f := form{
-		Title: "New application", Action: "draft", Button: "Read the repository",
+		Title: "New stack", Action: "draft", Button: "Read the repository",
 		About: "skep reads the repository, and then asks for what it needs.",
 	}
 	f.addSourceInputs(cluster.FollowSpec{})
@@ -88,7 +88,7 @@ func readSetup(ctx context.Context, v *visit, s *stackView) (any, error) {
 	p := &setupPage{Survey: survey, NoGateway: !gateway.Enabled, Form: &form{Action: "stacks/" + url.PathEscape(s.Name) + "/setup"}}
 	for _, o := range survey.Obstacles {
 		if o.Needs == "" {
-			p.Faults = append(p.Faults, o.Text)
+			p.Faults = append(p.Faults, withoutRuleNumbers(o.Text))
 		}
 	}
 	if len(survey.Services) > 0 {
@@ -191,7 +191,7 @@ func variableInputs(survey *cluster.Survey, stored cluster.StackValues) []input 
 	return all
 }
 
-// schedules are those that a new application can choose from.
+// schedules are those that a new stack can choose from.
 var schedules = map[string]string{"every night": "0 3 * * *", "every hour": "@hourly", "never": ""}
 
 // backupInputs returns the fields for the backups of a draft, or nil if all its data has a schedule. stored is the

@@ -41,7 +41,7 @@ func TestOneFormHasAllThatADraftNeeds(t *testing.T) {
 	contains(t, strings.Join(d.changed(), "\n"), `"Ports":[5432]`, `"HostNames":["blog.apps.test"]`, "POST /skep/stacks/blog/redeploy")
 }
 
-func TestANewApplicationIsReadWithoutAQuestion(t *testing.T) {
+func TestANewStackIsReadWithoutAQuestion(t *testing.T) {
 	d := swarmOfTwo()
 	d.answers["/skep/stacks/my-blog/values"] = "{}"
 	b := open(t, d)
@@ -50,7 +50,7 @@ func TestANewApplicationIsReadWithoutAQuestion(t *testing.T) {
 	contains(t, answer, `"url":"/ui/stacks/my-blog"`)
 	contains(t, d.sent(t, "POST /skep/stacks/my-blog/draft"), "team/My.Blog.git")
 	_, answer = b.send("/ui/draft", filled(page, "url", "https://git.test/shop"))
-	contains(t, answer, "there is an application shop already")
+	contains(t, answer, "there is a stack shop already")
 }
 
 func TestExamplesCannotGrowThroughEachOther(t *testing.T) {

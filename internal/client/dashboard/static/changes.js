@@ -1,5 +1,5 @@
 // Shows what a change does before it is made, and says how it went.
-import { refresh } from "./live.js";
+import { localTimes, refresh } from "./live.js";
 
 const said = /** @type {HTMLElement} */ (document.getElementById("said"));
 const dialog = /** @type {HTMLDialogElement} */ (document.getElementById("dialog"));
@@ -77,6 +77,7 @@ async function send(form, button) {
 		if (answer.ok) {
 			// eslint-disable-next-line no-restricted-properties -- the server escapes what users have written
 			dialog.innerHTML = text;
+			localTimes(dialog);
 		} else {
 			const p = document.createElement("p");
 			p.className = "note bad";
