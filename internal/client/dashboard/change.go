@@ -8,14 +8,17 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"html/template"
 	"maps"
 	"net/http"
 	"net/url"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
@@ -35,6 +38,8 @@ type change struct {
 
 	// direct means that it needs no confirmation unless it has a warning, since it changes nothing that runs.
 	direct bool
+	// dryRun is sent before the preview is shown, so that the preview fails if apply would. It may be nil.
+	dryRun *dryRun
 	// results are set by apply. They are shown once, for the user to copy.
 	results []labelled
 	// apply makes the change and returns further notes for the user, such as warnings. If it is nil, there is
@@ -91,6 +96,24 @@ type planned struct {
 	Differ bool // the user has confirmed a preview that is out of date
 }
 
+// utcTime matches a time in UTC as cluster.BackupTime writes it.
+var utcTime = regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC`)
+
+// Sentence returns a text of the change as HTML. Its times are elements that a script shows in local time, as in lists.
+func (planned) Sentence(text string) template.HTML {
+	escaped := template.HTMLEscapeString(withoutRuleNumbers(text))
+	marked := utcTime.ReplaceAllStringFunc(escaped, func(match string) string {
+		t, err := time.Parse(cluster.BackupTime, match)
+		if err != nil {
+			return match
+		}
+
+		return `<time data-exact datetime="` + t.Format(time.RFC3339) + `">` + match + `</time>`
+	})
+
+	return template.HTML(marked) //nolint:gosec // the text is escaped above
+}
+
 // field is a field of the form that is sent again with the user's consent.
 type field struct{ Name, Value string }
 
@@ -117,6 +140,11 @@ func (h *Handler) change(plan func(context.Context, *visit) (*change, error)) ht
 		}
 		stamp, confirmed := c.stamp(), r.PostFormValue("apply")
 		if c.apply == nil || confirmed != stamp && (!c.direct || c.Warning != "") {
+			if err := c.dryRun.send(r.Context(), v.source); err != nil {
+				h.fail(w, v, err)
+				return
+			}
+
 			h.showChange(w, v, planned{change: c, Action: r.URL.Path, Fields: fieldsOf(r), Stamp: stamp, Differ: confirmed != ""})
 			return
 		}

@@ -94,10 +94,12 @@ func (h *Handler) routes() {
 		"containers/{id}": containerTab("logs"), "containers/{id}/logs": containerTab("logs"), "containers/{id}/terminal": containerTab("terminal"),
 		"volumes": showVolumes, "events": showEvents, "search": find,
 		"hostnames": showHostNames, "https": showHTTPS, "backups": showBackups, "access": showAccess, "audit": showAudit, "alerts": showAlerts,
-		"follow": formPage("stacks", "administer", newApplicationForm()), "stacks/{name}/follow": showSource,
+		"follow": formPage("stacks", "administer", newStackForm()), "stacks/{name}/follow": showSource,
 		"alerts/receivers/add": formPage("alerts", "administer", receiverForm),
 		"backups/targets/add":  formPage("backups", "administer", targetForm),
 		"access/add":           formPage("access", "administer", clientForm),
+		"access/role":          showClientRole,
+		"access/password":      showClientPassword,
 		"secrets/add":          formPage("secrets", "change", payloadForm("secret")),
 		"configs/add":          formPage("configs", "change", payloadForm("config")),
 	} {
@@ -129,6 +131,8 @@ func (h *Handler) routes() {
 		"stacks/{name}/poll": pollStack, "stacks/{name}/redeploy": redeployStack, "stacks/{name}/values": setValues,
 		"stacks/{name}/accept": acceptRisks, "stacks/{name}/cancel": cancelRevision, "stacks/{name}/pause": pauseStack, "stacks/{name}/resume": resumeStack,
 
+		"access/role":                    setClientRole,
+		"access/password":                setClientPassword,
 		"services/{id}/keep":             h.keepDatabases,
 		"stacks/{name}/values/apply":     applyValues,
 		"stacks/{name}/hostnames/add":    addSiteNames,
@@ -172,11 +176,15 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (h *Handler) signedIn(serve func(http.ResponseWriter, *http.Request, *visit)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		session, err := h.Authenticate(r)
+		if errdefs.IsUnavailable(err) && wantsStream(r) {
+			newStream(w) // a browser connects again after an empty stream, but not after an error
+			return
+		}
+		if errdefs.IsUnauthorized(err) && h.Sessions != nil {
+			h.askToSignIn(w, r)
+			return
+		}
 		if err != nil {
-			if errdefs.IsUnauthorized(err) && h.Sessions != nil && r.Method == http.MethodGet && !wantsStream(r) {
-				http.Redirect(w, r, signInPath, http.StatusSeeOther)
-				return
-			}
 			h.fail(w, &visit{Request: r}, err)
 			return
 		}

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -12,17 +13,18 @@ import (
 	"github.com/skep-dev/skep/internal/client/stack"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // showHTTPS is the page that enables the gateway or, if that is done, changes its domain.
 func showHTTPS(ctx context.Context, v *visit) (*view, error) {
-	domain := input{Name: "domain", Label: "Domain for applications", Example: "apps.example.com",
-		Hint: "With a DNS record *.DOMAIN that leads to your servers, each application can be NAME.DOMAIN. " +
+	domain := input{Name: "domain", Label: "Domain for stacks", Example: "apps.example.com",
+		Hint: "With a DNS record *.DOMAIN that leads to your servers, each stack can be NAME.DOMAIN. " +
 			"Without a domain, the first one is served at a server's address, and others need host names of their own."}
 	f := form{
 		Title: "Turn on HTTPS", Action: "https",
-		About: "The gateway serves applications on the ports 80 and 443 of every node, and gets their certificates from Let's Encrypt. " +
+		About: "The gateway serves stacks on the ports 80 and 443 of every node, and gets their certificates from Let's Encrypt. " +
 			"Other CAs are under Advanced.",
 		Inputs: []input{{Name: "email", Label: "Your email address", Hint: "For the account at the CA."}, domain},
 		Advanced: []input{
@@ -59,7 +61,8 @@ func enableHTTPS(_ context.Context, v *visit) (*change, error) {
 	gatewayclient.SetDomain(&spec, domain)
 	return &change{
 		Title: "Turn on HTTPS", Button: "Turn on", Said: "The gateway is starting", URL: Path + "stacks", Commands: equivalentCommand(words...),
-		Notes: []string{"The gateway starts on every node, and takes the ports 80 and 443.", issuer},
+		Notes:  []string{"The gateway starts on every node, and takes the ports 80 and 443.", issuer},
+		dryRun: proposalDryRun(skepapi.Proposal{Services: []skepapi.ProposedService{{Spec: spec}}}),
 		apply: func(ctx context.Context) ([]string, error) {
 			_, err := v.API.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
 			return nil, err
@@ -74,13 +77,19 @@ func setDomain(ctx context.Context, v *visit) (*change, error) {
 	}
 	domain := v.text("domain")
 	c := &change{
-		Title: "Change the domain for applications", Button: "Change", Said: "The domain was changed", URL: Path + "hostnames",
-		Notes:    []string{"An application without a host name of its own moves at its next deploy."},
+		Title: "Change the domain for stacks", Button: "Change", Said: "The domain was changed", URL: Path + "hostnames",
+		Notes:    []string{"A stack without a host name of its own moves at its next deploy."},
 		Commands: equivalentCommand("gateway", "update", "--domain", domain),
 		apply: func(ctx context.Context) ([]string, error) {
 			return nil, stack.UpdateService(ctx, v.API, gateway.ID, func(spec *swarm.ServiceSpec) { gatewayclient.SetDomain(spec, domain) })
 		},
 	}
 	c.compare("domain", gateway.Spec.Labels[labels.GatewayDomain], domain)
+
+	spec := gateway.Spec
+	spec.Labels = maps.Collect(maps.All(spec.Labels)) // the service is from a cached list
+	gatewayclient.SetDomain(&spec, domain)
+	c.dryRun = proposalDryRun(skepapi.Proposal{Services: []skepapi.ProposedService{{ID: gateway.ID, Spec: spec}}})
+
 	return c, nil
 }

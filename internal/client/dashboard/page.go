@@ -14,6 +14,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/client"
+
+	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
@@ -168,7 +171,14 @@ func errorView(err error, code int) *view {
 var errorPrefixes = regexp.MustCompile(`Error response from daemon: |rpc error: code = \w+ desc = `)
 
 // message returns the text of an error for users.
-func message(err error) string { return errorPrefixes.ReplaceAllString(err.Error(), "") }
+func message(err error) string {
+	return withoutRuleNumbers(errorPrefixes.ReplaceAllString(err.Error(), ""))
+}
+
+// ruleNumber matches the number that the managers give to a rule of seals. No page lists these rules.
+var ruleNumber = regexp.MustCompile(` \(rule \d+\)`)
+
+func withoutRuleNumbers(text string) string { return ruleNumber.ReplaceAllString(text, "") }
 
 const (
 	minRenderInterval  = 300 * time.Millisecond // between two renderings of a page
@@ -197,7 +207,7 @@ func (h *Handler) follow(w http.ResponseWriter, v *visit, p page) {
 		began := time.Now()
 		shown, err := p(v.Context(), v)
 		if err != nil {
-			if v.Context().Err() != nil {
+			if v.Context().Err() != nil || isUnreachable(err) { // the browser keeps the page, says so, and connects again
 				return
 			}
 			shown = errorView(err, status(err))
@@ -218,6 +228,11 @@ func (h *Handler) follow(w http.ResponseWriter, v *visit, p page) {
 			return
 		}
 	}
+}
+
+// isUnreachable reports whether a request has failed because the daemon does not answer, as during its restart.
+func isUnreachable(err error) bool {
+	return client.IsErrConnectionFailed(err) || rawapi.IsNoAnswer(err)
 }
 
 // wait returns after a wake-up, but not before least, and at most after most. It reports false if

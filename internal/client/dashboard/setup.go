@@ -15,10 +15,10 @@ import (
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-// newApplicationForm returns the form that asks for a repository. The page of the draft then asks for the rest.
-func newApplicationForm() form {
+// newStackForm returns the form that asks for a repository. The page of the draft then asks for the rest.
+func newStackForm() form {
 	f := form{
-		Title: "New application", Action: "draft", Button: "Read the repository",
+		Title: "New stack", Action: "draft", Button: "Read the repository",
 		About: "skep reads the repository, and then asks for what it needs.",
 	}
 	f.addSourceInputs(cluster.FollowSpec{})
@@ -88,7 +88,7 @@ func readSetup(ctx context.Context, v *visit, s *stackView) (any, error) {
 	p := &setupPage{Survey: survey, NoGateway: !gateway.Enabled, Form: &form{Action: "stacks/" + url.PathEscape(s.Name) + "/setup"}}
 	for _, o := range survey.Obstacles {
 		if o.Needs == "" {
-			p.Faults = append(p.Faults, o.Text)
+			p.Faults = append(p.Faults, withoutRuleNumbers(o.Text))
 		}
 	}
 	if len(survey.Services) > 0 {
@@ -178,7 +178,7 @@ func variableInputs(survey *cluster.Survey, stored cluster.StackValues) []input 
 		}
 		all = append(all, in)
 	}
-	more := input{Name: "variables", Label: "More variables", Kind: kindLines, Example: "NAME=value, one a line", Hint: "You can paste a .env."}
+	more := input{Name: "variables", Label: "More variables", Kind: kindLines, Example: "NAME=value, one a line", Hint: "You can paste a .env. In this form, ${NAME} is replaced by the value of that variable."}
 	if needs(cluster.NeedsVariable, "") && len(all) == 1 { // .env is missing, and the form has only its heading so far
 		more.Required, more.Hint = true, "The file reads .env, which the repository lacks. Paste its lines here."
 	}
@@ -191,7 +191,7 @@ func variableInputs(survey *cluster.Survey, stored cluster.StackValues) []input 
 	return all
 }
 
-// schedules are those that a new application can choose from.
+// schedules are those that a new stack can choose from.
 var schedules = map[string]string{"every night": "0 3 * * *", "every hour": "@hourly", "never": ""}
 
 // backupInputs returns the fields for the backups of a draft, or nil if all its data has a schedule. stored is the
@@ -212,33 +212,21 @@ func backupInputs(survey *cluster.Survey, stored string) []input {
 	}
 }
 
-var reference = regexp.MustCompile(`\$\{\w+\}`)
-
-// completeVariables sets the required variables that have no value to "", since the commit would be held otherwise. In
-// examples that the user has left unchanged, it replaces ${NAME}, since stored values are literal.
+// completeVariables sets the required variables that have no value to "", since the commit would be held otherwise. It
+// then replaces the references between variables, since stored values are literal.
 func (e *valuesEdit) completeVariables(survey *cluster.Survey) error {
-	room := skepapi.MaxStackValues // bytes that replacements may add; examples that refer to each other can grow exponentially
-	replace := func(ref string) string {
-		name := ref[len("${") : len(ref)-len("}")]
-		value := *cmp.Or(e.Variables[name], &ref) // a reference stays if the form does not set its variable
-		if room -= len(value); room < 0 {
-			return ""
-		}
-		return value
-	}
+	examples := map[string]string{}
 	for _, x := range survey.Variables {
+		examples[x.Name] = x.Example
+
 		_, stored := e.old.Variables[x.Name]
-		if value := e.Variables[x.Name]; value == nil && x.Required && !stored {
+		if e.Variables[x.Name] == nil && x.Required && !stored {
 			e.Variables[x.Name] = new("")
 			e.addStep("empty variable", x.Name, true) // as set, not as removed
-		} else if value != nil && *value == x.Example {
-			*value = reference.ReplaceAllStringFunc(*value, replace)
 		}
 	}
-	if room < 0 {
-		return errs.Invalidf("with ${NAME} replaced, the variables would have more than %d KiB", skepapi.MaxStackValues>>10)
-	}
-	return nil
+
+	return replaceReferences(e.Variables, e.old.Variables, examples)
 }
 
 // setUpStack stores what the form of a draft has, and deploys its commit.
@@ -250,6 +238,9 @@ func setUpStack(ctx context.Context, v *visit) (*change, error) {
 	}
 	survey := git.Follow.Survey
 	v.PostForm.Set("backup", schedules[v.text("schedule")]) // editOfValues reads the schedule from this field
+	if v.text("host") == "none" {                           // as the field suggests
+		v.PostForm.Set("host", "")
+	}
 	if survey.Implied && v.text("host") == "" && survey.Site.HostName != "" {
 		return nil, errs.Invalidf("a project without a Compose file is always served, at %s unless you enter another host name", survey.Site.HostName)
 	} else if v.text("host") == "" && v.text("port") != "" {
@@ -299,6 +290,7 @@ func setUpStack(ctx context.Context, v *visit) (*change, error) {
 	sealed := v.seal(ctx, name)
 	if sealed != nil {
 		c.Notes = append(c.Notes, sealNote(*sealed))
+		c.dryRun = stackDryRun(name, values.requests(ctx, v.source, &seal))
 	}
 	c.apply = func(ctx context.Context) ([]string, error) {
 		if sealed != nil {

@@ -41,7 +41,7 @@ func TestOneFormHasAllThatADraftNeeds(t *testing.T) {
 	contains(t, strings.Join(d.changed(), "\n"), `"Ports":[5432]`, `"HostNames":["blog.apps.test"]`, "POST /skep/stacks/blog/redeploy")
 }
 
-func TestANewApplicationIsReadWithoutAQuestion(t *testing.T) {
+func TestANewStackIsReadWithoutAQuestion(t *testing.T) {
 	d := swarmOfTwo()
 	d.answers["/skep/stacks/my-blog/values"] = "{}"
 	b := open(t, d)
@@ -50,7 +50,7 @@ func TestANewApplicationIsReadWithoutAQuestion(t *testing.T) {
 	contains(t, answer, `"url":"/ui/stacks/my-blog"`)
 	contains(t, d.sent(t, "POST /skep/stacks/my-blog/draft"), "team/My.Blog.git")
 	_, answer = b.send("/ui/draft", filled(page, "url", "https://git.test/shop"))
-	contains(t, answer, "there is an application shop already")
+	contains(t, answer, "there is a stack shop already")
 }
 
 func TestExamplesCannotGrowThroughEachOther(t *testing.T) {
@@ -69,4 +69,18 @@ func TestTheExampleOfAKeyWithSeveralLinesIsNotFilledIn(t *testing.T) {
 	if in := variableInputs(survey, cluster.StackValues{})[1]; in.Value != "" || in.Kind != kindLines {
 		t.Errorf("%+v", in)
 	}
+}
+
+func TestReferencesAreReplacedInValuesThatWereEdited(t *testing.T) {
+	d := swarmWithDraft()
+	d.answers["/skep/stacks/blog/values"] = `{"Variables":{"STORED":"s"}}`
+	b := open(t, d)
+	_, page := b.get("/ui/stacks/blog")
+
+	plan, _ := b.confirm("/ui/stacks/blog/setup", filled(page, "service", "web", "publish.5432", "yes", "secret.key", "k",
+		"variable.DB_PASSWORD", "pa$URL", "variable.URL", "db://${DB_PASSWORD}@db",
+		"variables", "A=${URL}/${STORED}:${PORT:-5432}\nLOOP=${LOOP}\nOPEN=${UNKNOWN}"))
+
+	contains(t, plan, "stored as text, in LOOP", "OPEN.")
+	contains(t, d.sent(t, "POST /skep/stacks/blog/values"), `"URL":"db://pa$URL@db"`, `"A":"db://pa$URL@db/s:5432"`, `"LOOP":"${LOOP}"`)
 }

@@ -43,6 +43,9 @@ type Sessions interface {
 	// LacksSecondFactor reports whether the user of a session should be asked to set one up.
 	LacksSecondFactor(r *http.Request) bool
 
+	// ChangePassword replaces a user's password. code counts only if that has a second factor.
+	ChangePassword(r *http.Request, name, password, code, newPassword string) error
+
 	// These sign a browser in to a service behind the gateway, and not to the dashboard. service has the parameters of
 	// route.LoginPage. ServiceHost checks them; the other methods return the URL to redirect the browser to.
 	ServiceHost(service url.Values) (string, error)
@@ -55,9 +58,10 @@ type Sessions interface {
 func (h *Handler) signInRoutes() {
 	h.mux.HandleFunc("GET "+signInPath, func(w http.ResponseWriter, r *http.Request) { h.showSignIn(w, r, nil) })
 	h.mux.HandleFunc("POST "+signInPath, func(w http.ResponseWriter, r *http.Request) {
-		h.redirectOrShow(w, r, Path, h.signInByForm(w, r))
+		h.redirectOrShow(w, r, nextPage(r), h.signInByForm(w, r))
 	})
 	h.mux.HandleFunc("GET "+providerPath, func(w http.ResponseWriter, r *http.Request) {
+		storeNextPage(w, r)
 		page, err := h.Sessions.ProviderURL(w, r, "https://"+r.Host+callbackPath, nil)
 		h.redirectOrShow(w, r, page, err)
 	})
@@ -67,10 +71,11 @@ func (h *Handler) signInRoutes() {
 			h.continueToService(w, r, service, to, err)
 			return
 		}
-		h.redirectOrShow(w, r, Path, h.Sessions.SignInByProvider(w, r, "https://"+r.Host+callbackPath))
+		h.redirectOrShow(w, r, storedNextPage(r), h.Sessions.SignInByProvider(w, r, "https://"+r.Host+callbackPath))
 	})
 	h.serviceSignInRoutes()
 	h.secondFactorRoutes()
+	h.passwordRoutes()
 	h.mux.HandleFunc("POST "+signOutPath, func(w http.ResponseWriter, r *http.Request) {
 		if err := h.origin.Check(r); err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)
@@ -164,15 +169,32 @@ type signInView struct {
 	Host                 string // of the service; empty for the dashboard
 	Closed               bool   // there is nothing to sign in to
 
-	Code    *skepapi.CodeRequired // if it is set, the form asks for a code and not for the password
-	Manage  bool                  // the form sets up or removes a second factor
-	Changed bool                  // it has done so
-	IsOn    bool                  // the password now has a second factor
+	Code   *skepapi.CodeRequired // if it is set, the form asks for a code and not for the password
+	Manage bool                  // the form sets up or removes a second factor
+	IsOn   bool                  // the password now has a second factor
+
+	NewPassword bool // the form changes the password
+	Changed     bool // the form has changed the second factor or the password
+}
+
+// Title returns the heading of the page.
+func (f signInView) Title() string {
+	switch {
+	case f.Manage:
+		return "Second factor"
+	case f.NewPassword:
+		return "Password"
+	}
+
+	return "Sign in"
 }
 
 // showSignIn shows the form of the dashboard.
 func (h *Handler) showSignIn(w http.ResponseWriter, r *http.Request, failed error) {
-	h.showForm(w, r, failed, signInView{Action: signInPath, ProviderPage: providerPath, ByToken: r.PostForm.Has("token")})
+	next := nextPage(r)
+	h.showForm(w, r, failed, signInView{
+		Action: withNext(signInPath, next), ProviderPage: withNext(providerPath, next), ByToken: r.PostForm.Has("token"),
+	})
 }
 
 // showForm shows a form, with the error of the last attempt.
