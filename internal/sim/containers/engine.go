@@ -89,6 +89,8 @@ func (e *Engine) Create(ctx context.Context, req engine.CreateRequest) (none con
 	}
 	if len(conf.Entrypoint) == 0 {
 		args = slices.Concat(img.Config.Config.Entrypoint, args)
+	} else if slices.Equal(conf.Entrypoint, []string{""}) {
+		args = conf.Cmd
 	}
 	rec := record.Record{
 		ID: id, Name: cmp.Or(req.Name, id[:12]), Created: time.Now(), Swarm: req.Swarm, ImageID: img.ID, ImageName: conf.Image,
