@@ -31,12 +31,8 @@ func dataOf(ctx context.Context, v *visit, nodeID string) (d nodeData) {
 	return d
 }
 
-// recoverNode recovers the services of a lost node or, if the form names one of its volumes, only that volume.
+// recoverNode recovers the services of a lost node.
 func recoverNode(ctx context.Context, v *visit) (*change, error) {
-	if v.text("id") != "" {
-		return recoverVolume(ctx, v)
-	}
-
 	n, err := v.findNode(ctx)
 	if err != nil {
 		return nil, err

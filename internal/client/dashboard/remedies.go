@@ -11,7 +11,6 @@ import (
 type explanation struct{ Text, Commands string }
 
 var (
-	ruleNumber       = regexp.MustCompile(` \(rule \d+\)`) // of a seal, in the list of the manual
 	mentionOfCommand = regexp.MustCompile("(?:['`]|: )skep [a-z]")
 	startOfAdvice    = regexp.MustCompile(`(?s)^.*(\. |\n|[;:] see )`) // the last one
 	endOfAdvice      = regexp.MustCompile(`\n|; |$`)                   // a reason on one line has semicolons for its line breaks
@@ -20,7 +19,7 @@ var (
 // explain moves the sentences of a message that name a skep command to Commands, one a line. The first sentence always
 // stays in Text.
 func explain(message string) (e explanation) {
-	e.Text = ruleNumber.ReplaceAllString(errorPrefixes.ReplaceAllString(message, ""), "")
+	e.Text = withoutRuleNumbers(errorPrefixes.ReplaceAllString(message, ""))
 	for from := 0; ; {
 		at := mentionOfCommand.FindStringIndex(e.Text[from:])
 		if at == nil {

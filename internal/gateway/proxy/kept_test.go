@@ -8,6 +8,18 @@ import (
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 )
 
+// awaitKept returns what the daemon gets about the request of an answer.
+func (f *fixture) awaitKept(a answer) (r feed.KeptRequest) {
+	f.Helper()
+	f.await("the kept request", func() (kept bool) {
+		found, _ := f.kept.Load(a.Header.Get(feed.RequestIDHeader))
+		r, kept = found.(feed.KeptRequest)
+		return kept
+	})
+
+	return r
+}
+
 func TestTheTaskAndTheClientGetTheSameID(t *testing.T) {
 	f := start(t, plainSite, echo)
 
@@ -35,9 +47,7 @@ func TestARequestWithoutAnAnswerIsKeptWithAReasonThatTheVisitorDoesNotSee(t *tes
 		t.Errorf("the page is %q, want %q", a.body, want)
 	}
 
-	f.await("the kept request", func() bool { _, kept := f.kept.Load(id); return kept })
-	kept, _ := f.kept.Load(id)
-	if r := kept.(feed.KeptRequest); r.Path != "/files/*" || r.Status != http.StatusBadGateway || r.Task == "" || !strings.Contains(r.Reason, "closed") {
+	if r := f.awaitKept(a); r.Path != "/files/*" || r.Status != http.StatusBadGateway || r.Task == "" || !strings.Contains(r.Reason, "closed") {
 		t.Errorf("kept %+v", r)
 	}
 	if _, kept := f.kept.Load(good.Header.Get(feed.RequestIDHeader)); kept {

@@ -40,8 +40,8 @@ func TestRequestsStopWaitingForATaskThatNeverListened(t *testing.T) {
 	for _, p := range f.g.table.Load().pools {
 		p.members.Load().backends[0].added = time.Now().Add(-3 * time.Hour)
 	}
-	if a := f.get("http://a.test/"); a.StatusCode != 503 || !strings.Contains(a.body, "no connections on port "+f.taskPort()) {
-		t.Errorf("%d %q", a.StatusCode, a.body)
+	if r := f.awaitKept(f.get("http://a.test/")); r.Status != 503 || !strings.Contains(r.Reason, "no connections on port "+f.taskPort()) {
+		t.Errorf("%+v", r)
 	}
 	f.serveOn(f.listenAs(task), &http.Server{Handler: says("late")})
 	f.await("the task", func() bool { return f.get("http://a.test/").body == "late" })
