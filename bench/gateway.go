@@ -31,7 +31,9 @@ type httpProxy struct {
 func gateway(ctx context.Context, b *bench) error { return onLoopback(ctx, b.measureProxies) }
 
 // gatewayRelease measures the gateway in the same way beside that of 1.3.0.
-func gatewayRelease(ctx context.Context, b *bench) error { return onLoopback(ctx, b.measureRelease) }
+func gatewayRelease(ctx context.Context, b *bench) error {
+	return onLoopback(ctx, func(ctx context.Context, dir string) error { return measureRelease(ctx, b, dir) })
+}
 
 // onLoopback runs a measurement in a new network namespace, with a directory that has the files of the proxies.
 func onLoopback(ctx context.Context, measure func(ctx context.Context, dir string) error) error {

@@ -16,7 +16,7 @@ import (
 
 // measureRelease measures the CPU time of a request beside the gateway of 1.3.0, which run.sh has built. The two take turns
 // at the same port, in short runs, so that other load affects both alike.
-func (b *bench) measureRelease(ctx context.Context, dir string) error {
+func measureRelease(ctx context.Context, b *bench, dir string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -32,8 +32,8 @@ func (b *bench) measureRelease(ctx context.Context, dir string) error {
 	release := &side{name: "1.3.0:"}
 	for range b.m.runs {
 		for _, page := range []string{"working", "failing"} {
-			ours, ourErr := b.cpuOfRequest(ctx, self, dir, page)
-			theirs, theirErr := b.cpuOfRequest(ctx, filepath.Join(b.work, "bench-1.3.0"), dir, page)
+			ours, ourErr := cpuOfRequest(ctx, b, self, dir, page)
+			theirs, theirErr := cpuOfRequest(ctx, b, filepath.Join(b.work, "bench-1.3.0"), dir, page)
 			if err := errors.Join(ourErr, theirErr); err != nil {
 				return err
 			}
@@ -48,7 +48,7 @@ func (b *bench) measureRelease(ctx context.Context, dir string) error {
 }
 
 // cpuOfRequest starts a bench as the gateway, and returns the microseconds that it uses for a request of a page.
-func (b *bench) cpuOfRequest(ctx context.Context, program, dir, page string) (float64, error) {
+func cpuOfRequest(ctx context.Context, b *bench, program, dir, page string) (float64, error) {
 	p := &httpProxy{port: gatewayPort, command: []string{program, serveGatewayCommand}}
 	stop, err := p.start(ctx, dir, "0")
 	if err != nil {

@@ -49,3 +49,8 @@ func EndOfLog(log []string) (lines []string) {
 
 	return lines
 }
+
+var errorWords = regexp.MustCompile(`(Error|Exception)\b|(?i)\b(errors?|exception|err|fatal|panic|crit|critical|emerg|alert|failed|refused|denied|timeout|timed out|cannot)\b`)
+
+// HasErrorWord reports whether a line of a log looks like an error. It only serves to choose the lines to show.
+func HasErrorWord(line string) bool { return errorWords.MatchString(line) }

@@ -2,6 +2,7 @@ package skepapi
 
 import (
 	"net/http"
+	"strconv"
 	"time"
 )
 
@@ -35,11 +36,27 @@ func (r Request) Failed() bool {
 // Refused reports whether the request has an error of the client. One whose client has left is slow instead.
 func (r Request) Refused() bool { return r.Status >= http.StatusBadRequest && r.Status < 499 }
 
+// Outcome returns the status, and what is wrong if that does not say so.
+func (r Request) Outcome() string {
+	switch status := strconv.Itoa(r.Status); {
+	case r.Status >= http.StatusInternalServerError, r.Refused():
+		return status
+	case r.Status >= http.StatusBadRequest:
+		return "no answer"
+	case r.Failed():
+		return status + ", cut off"
+	default:
+		return status + ", slow"
+	}
+}
+
 // RequestGroup stands for the kept requests with the same service, method, status and pattern of the path.
 type RequestGroup struct {
 	Pattern string
 	Count   int
 	Last    Request
+	// FirstID is that of the oldest of them, which is often nearest to the cause.
+	FirstID string
 	// First is when this began, also if that was before the time that was asked for.
 	First time.Time
 	// New means that it began with the stack's live revision, which is not its first.

@@ -54,6 +54,7 @@ func TestAComplaintLeadsToTheLog(t *testing.T) {
 			}
 		}
 
+		contains(t, operator(f, "shop").Do("requests --path /orders/*/*"), id, "sequence is full")
 		if seen := operator(f, "blog").Do("requests --id " + id); strings.Contains(seen, "orders") {
 			t.Errorf("the client of another stack sees:\n%s", seen)
 		}
@@ -81,7 +82,7 @@ func TestAnAlertNamesTheFailingPages(t *testing.T) {
 		visitors.Await(f, "m1", "http://shop.test/", http.StatusInternalServerError)
 
 		m := in.Await("all", "firing site shop_web")
-		contains(t, m.Advice, "GET / (status 500, revision 1)")
+		contains(t, m.Advice, "GET / (500, revision 1)")
 		if m.Log != nil {
 			t.Errorf("a receiver without --logs gets %q", m.Log)
 		}

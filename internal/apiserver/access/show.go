@@ -51,7 +51,7 @@ func (r view) show(ctx context.Context, answer any) (any, error) {
 	case container.PruneReport, image.PruneReport, network.PruneReport, volume.PruneReport, []image.DeleteResponse,
 		registry.DistributionInspect, registry.AuthResponse, []registry.SearchResult:
 		// They report what the request has done.
-	case []skepapi.StackStatus, skepapi.RestorePlan, skepapi.Figures:
+	case []skepapi.StackStatus, skepapi.RestorePlan, skepapi.Figures, skepapi.Requests:
 		// The manager has filtered it; see Request.Rights.
 	case container.ExecCreateResponse:
 		r.guard.execs.add(r.id, v.ID) // only this client may use the exec

@@ -27,7 +27,7 @@ type drainProgress struct {
 func (p *drainProgress) UnderWay() bool { return p != nil && (p.Tasks > 0 || p.Moving) }
 
 // progressOfDrain returns what a node still has, or nil if it is not drained.
-func (s *source) progressOfDrain(ctx context.Context, n swarm.Node) *drainProgress {
+func progressOfDrain(ctx context.Context, s *source, n swarm.Node) *drainProgress {
 	if n.Spec.Availability != swarm.NodeAvailabilityDrain {
 		return nil
 	}
@@ -92,7 +92,7 @@ func nameWithServices(o skepapi.NodeVolume) string {
 type drainPlan struct{ overview.Drain }
 
 // planDrain reads what a drain would affect. A drain does not depend on these lists, so errors are ignored.
-func (s *source) planDrain(ctx context.Context, nodeID string) (p drainPlan) {
+func planDrain(ctx context.Context, s *source, nodeID string) (p drainPlan) {
 	p.NodeID = nodeID
 	p.Nodes, _ = s.nodes(ctx)
 	p.Services, _ = s.services(ctx)

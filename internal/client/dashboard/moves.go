@@ -48,7 +48,7 @@ func (s *source) moves(ctx context.Context) (moves []move, err error) {
 }
 
 // currentMoves returns the moves that have not ended, or none if they cannot be read.
-func (s *source) currentMoves(ctx context.Context) []move {
+func currentMoves(ctx context.Context, s *source) []move {
 	all, _ := s.moves(ctx)
 	return slices.DeleteFunc(all, move.ended)
 }

@@ -36,7 +36,7 @@ func (s *source) node(ctx context.Context, n swarm.Node) nodeRow {
 	row := nodeRow{
 		Node: overview.NodeOf(n, s.problems(ctx)), ID: n.ID, Address: n.Status.Addr,
 		Engine: n.Description.Engine.EngineVersion, CPUs: n.Description.Resources.NanoCPUs, Memory: n.Description.Resources.MemoryBytes,
-		Usage: s.usageNow(ctx).node(n.ID), Version: n.Version.Index, Drain: s.progressOfDrain(ctx, n),
+		Usage: s.usageNow(ctx).node(n.ID), Version: n.Version.Index, Drain: progressOfDrain(ctx, s, n),
 	}
 
 	if row.Drain.UnderWay() && row.Word == overview.Drained {
@@ -94,9 +94,9 @@ func showNode(ctx context.Context, v *visit) (*view, error) {
 	shown.AtRisk = dataOf(ctx, v, n.ID)
 	shown.Disk = disks(v.source, true).ByNode[n.ID]
 	if n.Spec.Availability == swarm.NodeAvailabilityActive {
-		shown.DrainWarning = v.planDrain(ctx, n.ID).warnings()
+		shown.DrainWarning = planDrain(ctx, v.source, n.ID).warnings()
 	}
-	shown.Moves = slices.DeleteFunc(v.currentMoves(ctx), func(m move) bool { return m.FromID != n.ID && m.To != shown.Name })
+	shown.Moves = slices.DeleteFunc(currentMoves(ctx, v.source), func(m move) bool { return m.FromID != n.ID && m.To != shown.Name })
 	for _, t := range tasks {
 		if t.Current || t.Running {
 			shown.Current = append(shown.Current, t)
@@ -161,7 +161,7 @@ func setAvailability(ctx context.Context, v *visit) (*change, error) {
 		case swarm.NodeAvailabilityDrain:
 			c.Title, c.Button, c.Said = "Drain "+name, "Drain", name+" is being drained"
 			c.Commands = equivalentCommand("node", "update", "--availability", "drain", "--wait", name)
-			plan := v.planDrain(ctx, v.PathValue("id"))
+			plan := planDrain(ctx, v.source, v.PathValue("id"))
 			c.Notes, c.Warning = plan.notes(), plan.warnings()
 		case swarm.NodeAvailabilityPause:
 			c.Title, c.Button, c.Said = "Pause "+name, "Pause", name+" gets no new tasks"

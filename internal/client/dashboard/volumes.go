@@ -114,7 +114,7 @@ func showVolumes(ctx context.Context, v *visit) (*view, error) {
 		list.Err = message(err)
 	}
 	if len(all) > 0 {
-		list.Moves = v.currentMoves(ctx)
+		list.Moves = currentMoves(ctx, v.source)
 		list.Rows = v.volumeRows(ctx, all, v.volumeSizes(), func(o skepapi.NodeVolume) bool {
 			return matches(list.Query, o.Name, o.Node, o.Note, strings.Join(o.Services, " "))
 		})
@@ -148,7 +148,7 @@ func (v *visit) volumeLinks(ctx context.Context) (out []link, err error) {
 }
 
 // postedVolume returns the volume whose row has sent a form, and the volumes of all nodes.
-func (v *visit) postedVolume(ctx context.Context) (o skepapi.NodeVolume, all []skepapi.NodeVolume, err error) {
+func postedVolume(ctx context.Context, v *visit) (o skepapi.NodeVolume, all []skepapi.NodeVolume, err error) {
 	if err := v.get(ctx, "/skep/volumes", nil, &all); err != nil {
 		return o, nil, err
 	}
@@ -180,7 +180,7 @@ func successorOf(o skepapi.NodeVolume, all []skepapi.NodeVolume) skepapi.NodeVol
 
 // recoverVolume lets services return to the data that they have left behind on a node.
 func recoverVolume(ctx context.Context, v *visit) (*change, error) {
-	o, all, err := v.postedVolume(ctx)
+	o, all, err := postedVolume(ctx, v)
 	if err != nil {
 		return nil, err
 	}
@@ -213,7 +213,7 @@ func recoverVolume(ctx context.Context, v *visit) (*change, error) {
 }
 
 func removeVolume(ctx context.Context, v *visit) (*change, error) {
-	o, all, err := v.postedVolume(ctx)
+	o, all, err := postedVolume(ctx, v)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package swarmapi
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -21,10 +22,8 @@ import (
 
 const (
 	maxRequestLogs = 6 // services
-	// A log is read from logMargin before a request until logMargin after it. Of the lines up to its end, the last
-	// linesBefore are shown, and of the others the first linesAfter. Up to linesWithID that name the request are added.
-	logMargin                            = 2 * time.Second
-	linesBefore, linesAfter, linesWithID = 60, 20, 20
+	// A log is read from logMargin before a request until logMargin after it.
+	logMargin = 2 * time.Second
 	// crashMargin is how far back the log is read of a service that had no task for the request.
 	crashMargin = 5 * time.Minute
 )
@@ -79,24 +78,54 @@ func linesAround(ctx context.Context, node *membership.Node, s *cluster.Service,
 		opts.Since = r.Time.Add(-crashMargin)
 	}
 
-	var named, before, after []skepapi.RequestLine
+	var lines selection
 	err := taskLogs{node}.Logs(ctx, s.ID, "", servicelogs.Options{LogsOptions: opts}, func(bool) {}, func(e servicelogs.Entry) error {
-		if own && r.Task != "" && e.TaskID != r.Task {
-			return nil
-		}
-
-		text := strings.TrimRight(sanitize.Line(sanitize.Shorten(string(e.Line), 2000)), " ")
-		line := skepapi.RequestLine{Time: e.Time, Service: s.Spec.Name, Text: text}
-		switch {
-		case len(named) < linesWithID && strings.Contains(text, r.ID):
-			named = append(named, line)
-		case !e.Time.After(end):
-			before = append(before[max(0, len(before)+1-linesBefore):], line)
-		case len(after) < linesAfter:
-			after = append(after, line)
+		if !own || r.Task == "" || e.TaskID == r.Task {
+			text := strings.TrimRight(sanitize.Line(sanitize.Shorten(string(e.Line), 2000)), " ")
+			lines.add(skepapi.RequestLine{Time: e.Time, Service: s.Spec.Name, Text: text}, r)
 		}
 		return nil
 	})
 
-	return slices.Concat(named, before, after), err
+	shown := slices.Concat(lines.named, lines.before, lines.after, lines.errors)
+	if left := lines.read - len(shown); left > 0 {
+		text := fmt.Sprintf("[%d more lines of these seconds are left out]", left)
+		shown = append(shown, skepapi.RequestLine{Time: opts.Until, Service: s.Spec.Name, Text: text})
+	}
+
+	return shown, err
+}
+
+// selection has the lines of a log that are shown with a request.
+type selection struct {
+	named         []skepapi.RequestLine // they have its id
+	before, after []skepapi.RequestLine // the nearest to its end
+	errors        []skepapi.RequestLine // of those that are further away
+	read          int
+}
+
+func (s *selection) add(line skepapi.RequestLine, r skepapi.Request) {
+	const maxBefore, maxOthers = 60, 20
+
+	s.read++
+	switch {
+	case len(s.named) < maxOthers && strings.Contains(line.Text, r.ID):
+		s.named = append(s.named, line)
+		return
+	case !line.Time.After(r.Time.Add(r.Duration)):
+		if s.before = append(s.before, line); len(s.before) <= maxBefore {
+			return
+		}
+		line, s.before = s.before[0], s.before[1:]
+	case len(s.after) < maxOthers:
+		s.after = append(s.after, line)
+		return
+	}
+
+	repeats := func(other skepapi.RequestLine) bool {
+		return sanitize.WithoutFigures(other.Text) == sanitize.WithoutFigures(line.Text)
+	}
+	if len(s.errors) < maxOthers && sanitize.HasErrorWord(line.Text) && !slices.ContainsFunc(s.errors, repeats) {
+		s.errors = append(s.errors, line)
+	}
 }

@@ -27,7 +27,7 @@ func (x *exchange) serveDashboard() {
 	default:
 		if err := x.forwardToManager(); err != nil {
 			x.g.log.Debug("request for the dashboard failed", "err", err)
-			x.failAndTell(x.statusOf(dialFailed), "no manager serves the dashboard: see `skep status` and `skep gateway status`")
+			failAndTell(x, x.statusOf(dialFailed), "no manager serves the dashboard: see `skep status` and `skep gateway status`")
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (g *Gateway) serveRequest(w http.ResponseWriter, r *http.Request, check *si
 	x := &exchange{Request: route.Request{Request: r}, g: g, w: w, began: time.Now(), cookies: r.Header["Cookie"], siteCheck: check}
 	x.TestPeer = g.config.Routing.AllowLists == route.TestPeer
 	defer x.finish()
-	x.identify()
+	identify(x)
 	if status := x.normalize(); status != 0 {
 		x.fail(status)
 		return
@@ -170,7 +170,7 @@ func (x *exchange) finish() {
 	if !x.check && !x.maintenance {
 		stats.observe(x.status, took)
 		if x.router != nil {
-			x.keepIfFailed(took)
+			keepIfFailed(x, took)
 		}
 	}
 	if x.g.accessLog != nil {
@@ -201,7 +201,7 @@ func (x *exchange) writeHeader(status int) {
 }
 
 func (x *exchange) applyResponseHeaders(h http.Header) {
-	if h[feed.RequestIDHeader] == nil { // a task may have ids of its own
+	if own := h[feed.RequestIDHeader]; len(own) == 0 || !feed.ValidRequestID(own[0]) { // a task may have ids of its own
 		h[feed.RequestIDHeader] = x.id[:]
 	}
 	for _, edit := range slices.Backward(x.edits) {
@@ -238,7 +238,7 @@ func (x *exchange) failBecause(status int, reason string) {
 }
 
 // failAndTell is failBecause for a reason about which the visitor can do something. It must not contain secrets.
-func (x *exchange) failAndTell(status int, reason string) {
+func failAndTell(x *exchange, status int, reason string) {
 	x.failBecause(status, reason)
 	io.WriteString(x, reason+"\n")
 }

@@ -68,6 +68,8 @@ func (x *exchange) forward() {
 		// The daemon resets the connections to a lost task, which may come before the update that names it.
 		taskFailed := errors.Is(err, errNoResponse) || errors.Is(err, syscall.ECONNRESET) || b.lost()
 		switch {
+		case x.clientGone() && dialFailed:
+			x.failBecause(statusClientGone, m.reason())
 		case x.clientGone():
 			x.fail(statusClientGone)
 		// Nothing was sent and the body is unread, so any request can be tried again.
@@ -276,7 +278,7 @@ func (w *waiter) wait(m *members) bool {
 	case <-m.replaced:
 	case <-time.After(left):
 	case <-x.Context().Done():
-		x.fail(statusClientGone)
+		x.failBecause(statusClientGone, m.reason())
 		return false
 	}
 	return true

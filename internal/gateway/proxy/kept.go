@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/hex"
@@ -30,10 +31,18 @@ const (
 	keptCandidates = 1000
 )
 
+// usualReasons are those of the gateway's own answers, by status.
+var usualReasons = map[int]string{
+	http.StatusBadRequest:            "The request is not valid, or its body has not arrived.",
+	http.StatusRequestEntityTooLarge: "Its body is larger than the route allows.",
+	http.StatusTooManyRequests:       "It is over the route's limit of requests.",
+	statusClientGone:                 "The task had not answered when the client left.",
+}
+
 var clientSeed = maphash.MakeSeed()
 
 // identify gives the request an id, unless it has a valid one.
-func (x *exchange) identify() {
+func identify(x *exchange) {
 	if sent := x.Header[feed.RequestIDHeader]; len(sent) == 1 && feed.ValidRequestID(sent[0]) {
 		x.id[0] = sent[0]
 		return
@@ -45,7 +54,7 @@ func (x *exchange) identify() {
 }
 
 // keepIfFailed keeps a request of a router that has ended, if it has failed or was slow.
-func (x *exchange) keepIfFailed(took time.Duration) {
+func keepIfFailed(x *exchange, took time.Duration) {
 	cut := x.truncated && !x.clientGone()
 	if cut {
 		x.reason = "The task has not sent the end of its answer."
@@ -102,10 +111,8 @@ func (k *keptRequests) add(x *exchange, service string, took time.Duration) bool
 	if own := x.w.Header().Get(feed.RequestIDHeader); feed.ValidRequestID(own) {
 		r.ID = own // the one that the visitor has seen
 	}
-	if r.Reason == "" && x.status == statusClientGone {
-		r.Reason = "The client has left before the answer."
-	} else if r.Reason == "" && x.answered.IsZero() {
-		r.Reason = "The gateway has answered, by the rules of the route."
+	if r.Reason == "" && x.answered.IsZero() {
+		r.Reason = cmp.Or(usualReasons[x.status], "A middleware or label of the route has refused it.")
 	}
 	r.Method, r.Host = sanitize.Cut(r.Method, 20), sanitize.Cut(r.Host, 253)
 	k.all, k.pages = append(k.all, r), append(k.pages, page)

@@ -46,11 +46,11 @@ func newLogin(m *route.Login) step {
 		case err != nil:
 			x.failLogin(err)
 		case answer.User.ID == "" && answer.Page == "":
-			x.failAndTell(http.StatusServiceUnavailable, answer.Problem)
+			failAndTell(x, http.StatusServiceUnavailable, answer.Problem)
 		case answer.User.ID == "":
 			x.sendToSignIn(answer.Page)
 		case x.crossOrigin(origins):
-			x.failAndTell(http.StatusForbidden, "a page of another host name may not send this request")
+			failAndTell(x, http.StatusForbidden, "a page of another host name may not send this request")
 		default:
 			x.user = answer.User.ID
 			x.Header[headerUser], x.Header[headerName] = []string{answer.User.ID}, []string{answer.User.Name}
@@ -67,7 +67,7 @@ func newLogin(m *route.Login) step {
 // send the session cookie only over HTTPS.
 func (x *exchange) demandHTTPS() {
 	if x.g.table.Load().find(&x.Request, true) == nil {
-		x.failAndTell(http.StatusForbidden, "signing in needs HTTPS, which this service does not have")
+		failAndTell(x, http.StatusForbidden, "signing in needs HTTPS, which this service does not have")
 		return
 	}
 	x.redirect(x.url("https", x.g.ports.https), false)
@@ -118,7 +118,7 @@ func (x *exchange) isPageLoad() bool {
 func (x *exchange) sendToSignIn(page string) {
 	if !x.isPageLoad() {
 		x.w.Header().Set("Www-Authenticate", "Cookie")
-		x.failAndTell(http.StatusUnauthorized, "open this address in a browser to sign in")
+		failAndTell(x, http.StatusUnauthorized, "open this address in a browser to sign in")
 		return
 	}
 	verifier := x.loginCookie(route.LoginCookie) // other tabs may be signing in with it
@@ -167,7 +167,7 @@ func (x *exchange) signIn() {
 		return
 	}
 	if answer.Session == "" {
-		x.failAndTell(http.StatusForbidden, answer.Problem+": allow cookies, and open the address of the service again")
+		failAndTell(x, http.StatusForbidden, answer.Problem+": allow cookies, and open the address of the service again")
 		return
 	}
 	x.user = answer.User.ID
@@ -179,7 +179,7 @@ func (x *exchange) signIn() {
 // signOut ends the sessions that a browser has at this host name.
 func (x *exchange) signOut() {
 	if site := x.Header.Get("Sec-Fetch-Site"); site == "cross-site" || site == "same-site" {
-		x.failAndTell(http.StatusForbidden, "a page of another host name may not sign you out")
+		failAndTell(x, http.StatusForbidden, "a page of another host name may not sign you out")
 		return
 	}
 
@@ -237,5 +237,5 @@ func (x *exchange) failLogin(err error) {
 		status = http.StatusTooManyRequests
 	}
 	x.w.Header().Set("Retry-After", "5")
-	x.failAndTell(status, "your sign-in cannot be checked: "+err.Error())
+	failAndTell(x, status, "your sign-in cannot be checked: "+err.Error())
 }

@@ -2,7 +2,9 @@ package requests
 
 import (
 	"cmp"
+	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skep-dev/skep/internal/nodeapi"
@@ -24,8 +26,8 @@ func (s *Store) Search(q nodeapi.RequestQuery) (found skepapi.Requests, err erro
 	}
 
 	type group struct {
-		count int
-		last  *Entry
+		count       int
+		first, last *Entry
 	}
 	groups, services := make(map[*page]*group, len(s.pages)), map[string]bool{}
 	for _, id := range q.Services {
@@ -52,6 +54,9 @@ func (s *Store) Search(q nodeapi.RequestQuery) (found skepapi.Requests, err erro
 		if g.count++; g.last == nil || e.Time.After(g.last.Time) {
 			g.last = e
 		}
+		if g.first == nil || e.Time.Before(g.first.Time) {
+			g.first = e
+		}
 		if len(latest) < maxLatest || e.Time.After(latest[maxLatest-1].Time) {
 			i, _ := slices.BinarySearchFunc(latest, e, func(a, b *Entry) int { return b.Time.Compare(a.Time) })
 			latest = slices.Insert(latest, i, e)[:min(len(latest)+1, maxLatest)]
@@ -60,7 +65,9 @@ func (s *Store) Search(q nodeapi.RequestQuery) (found skepapi.Requests, err erro
 
 	for p, g := range groups {
 		if g.count > 0 {
-			found.Groups = append(found.Groups, skepapi.RequestGroup{Pattern: p.pattern, Count: g.count, Last: g.last.Request, First: p.first})
+			found.Groups = append(found.Groups, skepapi.RequestGroup{
+				Pattern: p.pattern, Count: g.count, Last: g.last.Request, FirstID: g.first.ID, First: p.first,
+			})
 		}
 	}
 	for _, e := range latest {
@@ -72,8 +79,15 @@ func (s *Store) Search(q nodeapi.RequestQuery) (found skepapi.Requests, err erro
 
 func (e *Entry) matches(q *nodeapi.RequestQuery) bool {
 	return (q.ID == "" || e.ID == q.ID) && (q.Host == "" || e.Host == q.Host) &&
-		(q.Path == "" || e.Path == q.Path || e.page.pattern == q.Path) &&
+		(q.Path == "" || matchesPath(q.Path, e.Path) || e.page.pattern == q.Path) &&
 		!e.Time.Add(e.Duration).Before(q.Since) && (q.Until.IsZero() || !e.Time.After(q.Until))
+}
+
+// matchesPath reports whether a path is the wanted one, in which * stands for any part. A slash at the end does not count.
+func matchesPath(wanted, p string) bool {
+	matches, _ := path.Match(strings.TrimSuffix(wanted, "/"), strings.TrimSuffix(p, "/")) // a masked path is a valid pattern
+
+	return matches
 }
 
 // Merge joins the answers of several nodes.
@@ -91,7 +105,10 @@ func Merge(answers []skepapi.Requests) skepapi.Requests {
 			}
 
 			sum := &all.Groups[i]
-			sum.Count, sum.First = sum.Count+g.Count, earlier(sum.First, g.First)
+			sum.Count += g.Count
+			if g.First.Before(sum.First) {
+				sum.First, sum.FirstID = g.First, g.FirstID
+			}
 			if g.Last.Time.After(sum.Last.Time) {
 				sum.Last = g.Last
 			}

@@ -2,9 +2,11 @@ package statuscmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/english"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
@@ -43,6 +46,9 @@ Times are those of this computer's time zone.`,
 		}
 
 		printRequests(display.PlainWriter{Writer: docker.Out()}, found)
+		if len(found.Latest) > 0 {
+			printTroubleAt(cmd.Context(), docker, found.Latest[0])
+		}
 		for _, what := range found.Missing {
 			fmt.Fprintln(display.PlainWriter{Writer: docker.Err()}, "Warning: this lacks "+what+", which cannot be read now.")
 		}
@@ -58,7 +64,8 @@ func printRequests(out io.Writer, found skepapi.Requests) {
 		fmt.Fprintln(out, "No failed or slow request is kept.")
 		return
 	case len(found.Groups) == 0:
-		fmt.Fprintln(out, "No kept request matches. Those with status 401 or 404 are not kept, and only some of a page that fails often.")
+		fmt.Fprintln(out, "No kept request matches. A request is kept a second after its end if it has failed or was slow,\n"+
+			"but not for the status 401 or 404, and not each one of a page that fails often.")
 	case len(found.Latest) == 0:
 		printGroups(out, found)
 		fmt.Fprintln(out, "\n'skep requests --id ID' shows what was logged during a request.")
@@ -69,6 +76,9 @@ func printRequests(out io.Writer, found skepapi.Requests) {
 		}
 		printLatest(out, found.Latest)
 		printLogged(out, found.Latest[0], found.Log)
+		if g := found.Groups[0]; g.Count > 1 {
+			fmt.Fprintf(out, "\nThe first is often nearer to the cause: skep requests --id %s\n", g.FirstID)
+		}
 		return
 	}
 
@@ -78,15 +88,12 @@ func printRequests(out io.Writer, found skepapi.Requests) {
 func printGroups(out io.Writer, found skepapi.Requests) {
 	table := display.Table(out, "SERVICE\tPAGE\tSTATUS\tKEPT\tFIRST\tLAST\tLAST ID")
 	for _, g := range found.Groups {
-		status, first := strconv.Itoa(g.Last.Status), g.First.Local().Format(time.DateTime)
-		if !g.Last.Failed() && !g.Last.Refused() {
-			status += ", slow"
-		}
+		first := g.First.Local().Format(time.DateTime)
 		if g.New {
 			first += fmt.Sprint(", new in revision ", g.Last.Revision)
 		}
 		fmt.Fprintf(table, "%s\t%s %s\t%s\t%d\t%s\t%s\t%s\n",
-			g.Last.Service, g.Last.Method, g.Pattern, status, g.Count, first, display.Ago(g.Last.Time, time.Now()), g.Last.ID)
+			g.Last.Service, g.Last.Method, g.Pattern, g.Last.Outcome(), g.Count, first, display.Ago(g.Last.Time, time.Now()), g.Last.ID)
 	}
 	table.Flush()
 
@@ -102,8 +109,8 @@ func printLatest(out io.Writer, latest []skepapi.Request) {
 		if r.Revision > 0 {
 			revision = strconv.Itoa(r.Revision)
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s %s%s\t%d\t%s\t%s\t%.12s\t%s\n", r.Time.Local().Format(time.DateTime),
-			r.ID, r.Method, r.Host, r.Path, r.Status, display.Duration(r.Duration), r.Service, cmp.Or(r.Task, "-"), revision)
+		fmt.Fprintf(table, "%s\t%s\t%s %s%s\t%s\t%s\t%s\t%.12s\t%s\n", r.Time.Local().Format(time.DateTime),
+			r.ID, r.Method, r.Host, r.Path, r.Outcome(), display.Duration(r.Duration), r.Service, cmp.Or(r.Task, "-"), revision)
 	}
 	table.Flush()
 }
@@ -122,5 +129,18 @@ func printLogged(out io.Writer, r skepapi.Request, log []skepapi.RequestLine) {
 	fmt.Fprintf(out, "Logged around %s, which lasted from %s to %s:\n", r.ID, r.Time.Local().Format(clock), r.Time.Add(r.Duration).Local().Format(clock))
 	for _, line := range log {
 		fmt.Fprintf(out, "%s %s | %s\n", line.Time.Local().Format(clock), line.Service, line.Text)
+	}
+}
+
+// printTroubleAt prints the problems of a request's stack at its time. skep notices some of them a little later.
+func printTroubleAt(ctx context.Context, docker command.Cli, r skepapi.Request) {
+	since, until := r.Time.Add(-time.Second), r.Time.Add(r.Duration+time.Minute)
+	q := url.Values{"stack": {r.Stack}, "since": {since.Format(time.RFC3339)}, "until": {until.Format(time.RFC3339)}}
+
+	var all []cluster.Happening
+	_ = rawapi.GetJSON(ctx, docker.Client(), "/skep/timeline?"+q.Encode(), &all) // the request is shown without them
+	if all = slices.DeleteFunc(all, func(h cluster.Happening) bool { return !h.Trouble }); len(all) > 0 {
+		fmt.Fprintln(docker.Out(), "\nProblems at that time, or in the minute after it:")
+		printTimeline(docker.Out(), all, make([]string, len(all)))
 	}
 }

@@ -26,9 +26,6 @@ const (
 	lead = 2 * time.Minute
 )
 
-// errorWords only chooses the lines that a message quotes.
-var errorWords = regexp.MustCompile(`(Error|Exception)\b|(?i)\b(errors?|exception|err|fatal|panic|crit|critical|emerg|alert|failed|refused|denied|timeout|timed out|cannot)\b`)
-
 // harmlessLevel matches the lines that their program does not count as errors, whatever words they have.
 var harmlessLevel = regexp.MustCompile(`\b(DEBUG|INFO|NOTICE|WARN|WARNING)\b|(?i)(\[|level=|"level": ?")(debug|info|note|notice|warn|warning)\b`)
 
@@ -135,7 +132,7 @@ func suspects(v store.View, a *cluster.Alert, r *cluster.Revision) (all []suspec
 
 // isError reports whether a line of the suspect's log is worth quoting.
 func (s suspect) isError(line string) bool {
-	return errorWords.MatchString(line) && !sanitize.IsStackFrame(line) && (s.failed || !harmlessLevel.MatchString(line))
+	return sanitize.HasErrorWord(line) && !sanitize.IsStackFrame(line) && (s.failed || !harmlessLevel.MatchString(line))
 }
 
 // readLogs returns the lines of the newest tasks of each suspect, those of the newest task last.

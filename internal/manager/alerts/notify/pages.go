@@ -35,12 +35,15 @@ func (s *Sender) failingPages(ctx context.Context, v store.View, a *cluster.Aler
 		return ""
 	}
 
+	if slices.ContainsFunc(groups, func(g skepapi.RequestGroup) bool { return g.Last.Failed() && g.New }) {
+		groups = slices.DeleteFunc(groups, func(g skepapi.RequestGroup) bool {
+			return g.Last.Revision < store.History(v, g.Last.Stack).Live().Number
+		})
+	}
+
 	var pages []string
 	for _, g := range groups[:min(len(groups), pagesNamed)] {
-		outcome := "slow"
-		if g.Last.Failed() {
-			outcome = fmt.Sprint("status ", g.Last.Status)
-		}
+		outcome := g.Last.Outcome()
 		if g.Last.Revision > 0 {
 			outcome += fmt.Sprint(", revision ", g.Last.Revision)
 		}
