@@ -9,7 +9,7 @@ func TestPathsLoseTheirTokens(t *testing.T) {
 	for path, want := range map[string][2]string{
 		"/":                       {"/", "/"},
 		"/api/v2/orders/1043/":    {"/api/v2/orders/1043/", "/api/v2/orders/*/"},
-		"/wiki/Größe/getUserName":   {"/wiki/Größe/getUserName", "/wiki/Größe/getUserName"},
+		"/wiki/Größe/getUserName": {"/wiki/Größe/getUserName", "/wiki/Größe/getUserName"},
 		"/report-2027-01-08.csv":  {"/report-2027-01-08.csv", "/*.csv"},
 		"/assets/app-4f9aB1c2.js": {"/assets/*.js", "/assets/*.js"},
 		"/d/123e4567-e89b-12d3-a456-426614174000/edit": {"/d/*/edit", "/d/*/edit"},
