@@ -3,7 +3,9 @@ package scenarios
 import (
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/skep-dev/skep/test/hosts/fixtures/browser"
 	"github.com/skep-dev/skep/test/hosts/fixtures/tenant"
 )
 
@@ -111,5 +113,29 @@ func TestAPromotionGivesTheAuthorOfARevisionNoRightsOfTheAdmin(t *testing.T) {
 		m.serves("live", 2)
 		m.Do("m1", "stack promote --own-rights staging live")
 		m.serves("live", 3)
+	})
+}
+
+func TestTheDashboardCopiesAndPromotes(t *testing.T) {
+	inMall(t, "m1", mallVersion{}, func(m mall) {
+		m.addStaging(mallVersion{number: 2})
+		b := browser.Dashboard(m.Fleet, "m1", "root", "--role admin")
+
+		b.Open("/ui/stacks/staging/settings")
+		b.Fill("Data of", "live")
+		b.Change("Copy it", "staging_data gets the data of live_data", "Replace the data")
+		m.Prints("m1", "exec staging_db.1 cat /d/rows", "customer")
+		time.Sleep(5 * time.Minute) // until it serves
+
+		b.Open("/ui/stacks/live/settings")
+		b.Fill("Revision of", "staging")
+		b.Change("Promote it", "skep stack promote staging live", "Promote")
+		time.Sleep(5 * time.Minute)
+		m.serves("live", 2)
+
+		m.Do("m1", "backup run live_db")
+		m.Do("m1", "backup check live")
+		b.Open("/ui/stacks/live/backups")
+		b.Sees("The backups were restored and started")
 	})
 }

@@ -134,6 +134,8 @@ func (h *Handler) routes() {
 		"access/role":                    setClientRole,
 		"access/password":                setClientPassword,
 		"services/{id}/keep":             h.keepDatabases,
+		"stacks/{name}/promote":          h.promoteStack,
+		"stacks/{name}/copy":             h.copyStack,
 		"stacks/{name}/values/apply":     applyValues,
 		"stacks/{name}/hostnames/add":    addSiteNames,
 		"stacks/{name}/hostnames/remove": removeSiteName,

@@ -124,6 +124,24 @@ func (c Client) Rollback(ctx context.Context, stack string, backTo int, o cluste
 	return d, nil
 }
 
+// TakeFrom plans a promotion or a copy from another stack, as the cause says.
+func (c Client) TakeFrom(ctx context.Context, stack, from string, cause cluster.Cause) (*Deployment, error) {
+	if err := checkName(from); err != nil {
+		return nil, err
+	}
+
+	d, err := newDeployment(ctx, c.API, stack, skepapi.Submission{Cause: cause, From: from})
+	if err != nil {
+		return nil, err
+	}
+	if cause == cluster.ByPromotion {
+		d.request.FromRevision = d.From.Number
+	}
+
+	d.Notes, d.Exists = slices.Concat(d.Copied, d.Warnings), true
+	return d, d.refusal()
+}
+
 // PlanRemoval returns what Remove leaves of a stack, as far as that is known.
 func (c Client) PlanRemoval(ctx context.Context, stack string) skepapi.StackInventory {
 	return announceRemoval(ctx, c.API, stack, skepapi.RemovalRequest{DryRun: true})

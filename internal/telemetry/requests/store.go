@@ -139,6 +139,7 @@ func (s *Store) insert(e *Entry) {
 		s.pages[key] = &page{key, e.First}
 	}
 	e.page = s.pages[key]
+	e.page.first = earlier(e.page.first, e.First) // a slow request ends after later ones
 	e.First = e.page.first
 
 	if len(s.entries) == 0 || e.Time.Before(s.oldest) {

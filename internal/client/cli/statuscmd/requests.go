@@ -76,7 +76,8 @@ func printRequests(out io.Writer, found skepapi.Requests) {
 		}
 		printLatest(out, found.Latest)
 		printLogged(out, found.Latest[0], found.Log)
-		if g := found.Groups[0]; g.Count > 1 {
+		g := slices.MinFunc(found.Groups, func(a, b skepapi.RequestGroup) int { return a.First.Compare(b.First) })
+		if g.FirstID != found.Latest[0].ID {
 			fmt.Fprintf(out, "\nThe first is often nearer to the cause: skep requests --id %s\n", g.FirstID)
 		}
 		return
