@@ -131,7 +131,15 @@ func TestANewLeaderKnowsTheAgeOfAStandbyThatHasNotChanged(t *testing.T) {
 
 		f.Skep("machine", "kill", "m1")
 		f.Prints("m3", "service ps --no-trunc db", "skep node recover m1")
-		if l := apiclient.List[skepapi.Loss](f, "m3", "/skep/losses")[0]; l.Standby != "m2" || l.Seconds > 120 {
+
+		var l skepapi.Loss
+		f.Eventually("the new leader has asked the nodes", func() string {
+			if l = apiclient.List[skepapi.Loss](f, "m3", "/skep/losses")[0]; strings.Contains(l.Reason, "not yet heard") {
+				return l.Reason
+			}
+			return ""
+		})
+		if l.Standby != "m2" || l.Seconds > 120 {
 			t.Errorf("the loss is %+v", l)
 		}
 
