@@ -136,6 +136,7 @@ type WantedTask struct {
 	Author        *cluster.Author         `json:",omitempty"` // of Spec; nil if it had all rights
 	Seal          string                  `json:",omitempty"` // its stack, if that is sealed
 	NoLinkLocal   bool                    `json:",omitempty"` // link-local addresses are closed to it, except for DNS
+	Offline       bool                    `json:",omitempty"` // it can open connections only within its overlay networks
 	// RegistryAuth has the credentials for the image, in the format of the API's header. It may be
 	// empty.
 	RegistryAuth string

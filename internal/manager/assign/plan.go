@@ -513,6 +513,7 @@ func (w *planning) task(set *itemSet, t *cluster.Task, hold func(*cluster.Task) 
 		}
 		wt.Data, wt.StartsFirst, wt.Seal, wt.Overdue = data, wt.StartsFirst && !in.exclusive, in.seal, in.overdue
 		wt.NoLinkLocal = in.noLinkLocal && !asksForLinkLocal(wt.Spec)
+		wt.Offline = c.InDrill() && !wt.IsGateway()
 		wt.Spec = withGatewayGrace(svc, t, wt.Spec)
 		if in.seal != "" {
 			wt.Spec = withSealedGrace(wt.Spec)

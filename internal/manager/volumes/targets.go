@@ -193,6 +193,9 @@ func storeTarget(v store.View, t cluster.BackupTarget, old *cluster.BackupTarget
 		t.TakenOver = time.Now().UTC()
 		fallthrough
 	case takeOver:
+		if c.Drill {
+			changes = append(changes, backup.EndDrill(v, time.Now())...)
+		}
 		c.Drill, t.Displaced = false, false
 		changes = append(changes, store.PutCluster(&c))
 	case foreign && !t.ReadOnly:

@@ -185,7 +185,8 @@ func (r *stepRun) prepare(ctx context.Context) outcome {
 	node := r.a.cfg.Describe()
 	req, err := request(r.task, img, nets, &node)
 	if err == nil {
-		req.NoLinkLocal, req.Links = r.task.NoLinkLocal, r.task.Links
+		req.NoLinkLocal, req.Offline = r.task.NoLinkLocal, r.task.Offline
+		req.Links = r.task.Links
 		err = seal(r.task, &req, nets, r.sealing())
 	}
 	if err != nil {

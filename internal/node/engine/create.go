@@ -102,7 +102,7 @@ func newCreation(d *deps, req CreateRequest, img image.Image) *creation {
 		ImageID: img.ID, ImageName: cfg.Image, Manifest: &img.Manifest, ChainID: img.ChainID, Platform: img.Config.Platform,
 		Snapshot: d.storage.Layers.Snapshotter, RunDir: d.bundles.Dir(id),
 		State: record.State{Status: container.StateCreated}, RemoteLog: req.Origin.LimitsLog(hostCfg.LogConfig.Config),
-		Seal: req.Origin.Sealing.Stack, NoLinkLocal: req.NoLinkLocal,
+		Seal: req.Origin.Sealing.Stack, NoLinkLocal: req.NoLinkLocal, Offline: req.Offline,
 	}}
 }
 

@@ -26,6 +26,8 @@ type CreateRequest struct {
 	Origin confine.Origin
 	// NoLinkLocal closes link-local addresses to the container, except for DNS.
 	NoLinkLocal bool
+	// Offline lets the container open connections only within its overlay networks.
+	Offline bool
 	// Links are created in the container's layer; see labels.Link.
 	Links []labels.FileLink
 	// Ran is set for a container whose process has already run. It is created in the state exited.

@@ -151,6 +151,8 @@ func (k *kernel) run(ctx context.Context, st step, old, next *sandbox) error {
 		return k.borders.install(ctx, next)
 	case closeLinkLocal:
 		return namespace.DoAt(next.NetNS, border.CloseLinkLocal)
+	case closeOutside:
+		return namespace.DoAt(next.NetNS, border.Offline{Overlays: next.overlaySubnets()}.Write)
 	case closeResolver:
 		k.resolver.Close(old.ContainerID)
 	case withdrawPorts:

@@ -78,6 +78,17 @@ func (s *sandbox) isGuest(ep *endpoint) bool {
 	return s.Seal != "" && ep.Kind == hostnet.DriverOverlay && !ep.Ingress && !strings.HasPrefix(ep.NetworkName, s.Seal+"_")
 }
 
+// overlaySubnets returns the subnets of the sandbox's overlay networks.
+func (s *sandbox) overlaySubnets() (subnets []netip.Prefix) {
+	for i := range s.Endpoints {
+		if ep := &s.Endpoints[i]; ep.Kind == hostnet.DriverOverlay {
+			subnets = append(subnets, ep.Addrs()...)
+		}
+	}
+
+	return subnets
+}
+
 // openIn returns the addresses and ports of the tasks in a network to which the doors of a seal lead.
 func openIn(networkID string, seal *cluster.Seal, nodes *nodeapi.Border) (open []netip.AddrPort) {
 	for _, d := range seal.Doors {

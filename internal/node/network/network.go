@@ -47,6 +47,8 @@ type SandboxRequest struct {
 	Seal string
 	// NoLinkLocal closes link-local addresses, except for DNS. It has no effect in the host's network namespace.
 	NoLinkLocal bool
+	// Offline refuses connections to anything but the overlay networks. It has no effect in the host's network namespace.
+	Offline bool
 	// Plain is set for a container that is not a task. In networks of the swarm, its addresses are
 	// requests, and those of a task are already assigned.
 	Plain bool

@@ -27,6 +27,7 @@ type action string
 const (
 	installBorder   action = "install border"
 	closeLinkLocal  action = "close link-local addresses"
+	closeOutside    action = "close all but the overlay networks"
 	closeResolver   action = "close resolver"
 	withdrawPorts   action = "withdraw ports"
 	guardSources    action = "guard sources"
@@ -50,7 +51,7 @@ const (
 //
 // What old alone has is deleted first, then what next adds is created. Within that, the order is:
 //
-//   - The rules of a sealed stack, and those for link-local addresses, are there before any interface.
+//   - The rules that limit what the container reaches are there before any interface.
 //   - The resolver closes first, since it waits for queries that still need the networks.
 //   - Ports are withdrawn before their endpoint is detached, and published last: no rule leads to an
 //     address that is not there.
@@ -141,14 +142,19 @@ func planSandbox(old, next planned) (stages [][]step) {
 }
 
 // borderSteps returns the steps that limit what a new sandbox reaches. A seal has its own rules for link-local addresses.
-func borderSteps(s *sandbox) []step {
+func borderSteps(s *sandbox) (steps []step) {
 	switch {
 	case s.Seal != "":
-		return []step{{action: installBorder}}
+		steps = append(steps, step{action: installBorder})
 	case s.NoLinkLocal && s.NetNS != "":
-		return []step{{action: closeLinkLocal}}
+		steps = append(steps, step{action: closeLinkLocal})
 	}
-	return nil
+
+	if s.Offline && s.NetNS != "" {
+		steps = append(steps, step{action: closeOutside})
+	}
+
+	return steps
 }
 
 // removals returns the steps that come before new endpoints are attached.

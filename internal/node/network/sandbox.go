@@ -38,6 +38,7 @@ type sandbox struct {
 	NoIPv6      bool
 	Seal        string `json:",omitempty"` // see SandboxRequest
 	NoLinkLocal bool   `json:",omitempty"` // see SandboxRequest
+	Offline     bool   `json:",omitempty"` // see SandboxRequest
 
 	// served is set if this process has the sandbox's sockets: those of its published ports and its
 	// resolver. After a restart of the daemon nothing has them until Adopt.
@@ -70,7 +71,7 @@ func newSandbox(req SandboxRequest) (*sandbox, error) {
 		return nil, errs.Invalidf("invalid container id %q", req.ContainerID)
 	}
 	return &sandbox{ContainerID: req.ContainerID, Name: req.ContainerName, Hostname: req.Hostname, Domainname: req.Domainname, Dir: req.Dir,
-		Guarded: req.Guarded, Seal: req.Seal, NoLinkLocal: req.NoLinkLocal, NoIPv6: req.NoIPv6,
+		Guarded: req.Guarded, Seal: req.Seal, NoLinkLocal: req.NoLinkLocal, Offline: req.Offline, NoIPv6: req.NoIPv6,
 		Published: req.Ports, Clients: req.Clients, Exposed: req.Exposed,
 		DNS: req.DNS, DNSSearch: req.DNSSearch, DNSOptions: req.DNSOptions, ExtraHosts: req.ExtraHosts, sysctls: req.Sysctls}, nil
 }

@@ -152,7 +152,7 @@ var swarmRules = []Rule{
 		Kind: Drill, Scope: Swarm, Check: "swarm", Public: true,
 		Title:  "The swarm is a drill",
 		Silent: "A drill sends nothing.",
-		text: "%[1]s is a drill: it makes no backups, runs no schedules, follows no images, sends no alerts and orders no " +
+		text: "%[1]s is a drill: its services reach nothing outside it, and it makes no backups, runs no schedules, follows no images, sends no alerts and orders no " +
 			"certificates; to make it the real swarm, run '%[2]s'",
 	},
 	{

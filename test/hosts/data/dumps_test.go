@@ -54,6 +54,12 @@ func TestARestoreLoadsDumps(t *testing.T) {
 	}
 	f.Prints("new", "service ps --no-trunc shared", "could write to the real swarm's storage")
 	f.Running("new", "app", 1)
+	f.Do("old", "service update --detach --no-resolve-image --publish-add 5432:5432 db")
+	reachesRealSwarm := func(from string) bool { return f.Try(from, "exec app.1 pg_isready -h "+f.IP("old")).Exit == 0 }
+	eventually(f, "the real database is published", func() bool { return reachesRealSwarm("old") })
+	if reachesRealSwarm("new") {
+		t.Error("a task of the drill reaches the real swarm")
+	}
 	eventually(f, "the application reaches its database", func() bool { return f.Try("new", "exec app.1 cat /dev/shm/first").Out != "" })
 	if got := f.Do("new", "exec app.1 cat /dev/shm/first"); got != "100000" {
 		t.Errorf("the application's first query got %q", got)
@@ -67,6 +73,9 @@ func TestARestoreLoadsDumps(t *testing.T) {
 	f.Do("new", "backup accept typo")
 	eventually(f, "the database gets connections", reachable)
 	await.Warning(f, "new", false, "started empty")
+
+	f.Do("new", "backup target update --take-over share")
+	eventually(f, "the tasks have a way out after the drill", func() bool { return reachesRealSwarm("new") })
 }
 
 // recipe returns the value that the guide has for a label of PostgreSQL.

@@ -43,7 +43,7 @@ type recovery struct {
 func (r *recovery) addFlags(f *pflag.FlagSet) {
 	r.target.add(f)
 	f.StringVar(&r.req.Snapshot, "snapshot", "", "With --target: ID of the restic snapshot with the swarm's state (default: the newest); with an older one, no newer volume is restored")
-	f.BoolVar(&r.req.ReadOnly, "drill", false, "With --target: only test the restore; the swarm makes no backups, runs no schedules and sends no alerts")
+	f.BoolVar(&r.req.ReadOnly, "drill", false, "With --target: only test the restore; the services cannot reach the internet, and the swarm makes no backups and sends no alerts")
 	f.BoolVar(&r.req.StateOnly, "state-only", false, "With --target: restore no volumes or images, and keep the workers, as with a FILE")
 	f.BoolVar(&r.req.DryRun, "dry-run", false, "With --target: only list what would be restored")
 	f.BoolVarP(&r.yes, "yes", "y", false, "With --target: do not ask for confirmation")
@@ -238,7 +238,7 @@ func printPlan(out io.Writer, plan skepapi.RecoveryPlan) {
 		fmt.Fprintf(out, "Warning:   %s\n", warning)
 	}
 	if plan.Drill {
-		fmt.Fprintln(out, "Drill:     no backups, schedules, image updates, alerts or certificate orders. The services do run.")
+		fmt.Fprintln(out, "Drill:     the services run, but reach nothing outside the swarm. No backups, schedules, alerts or certificate orders.")
 	} else if len(plan.TakesOver) > 0 {
 		fmt.Fprintf(out, "Take-over: %s. If the former swarm still runs, its backups stop. To only test the restore, use --drill.\n",
 			strings.Join(plan.TakesOver, ", "))

@@ -25,12 +25,12 @@ const recovering = "the swarm is being restored: 'skep swarm restore --resume' g
 func restoreObstacle(v store.View, t *cluster.Task) string {
 	if v.Recovery() != nil {
 		return recovering
-	} else if !v.Cluster().InDrill() {
-		return ""
-	} else if outside := slot.Outside(v, t); len(outside) > 0 {
-		return slot.DrillReason(outside)
 	}
-	return ""
+	if !v.Cluster().InDrill() {
+		return ""
+	}
+
+	return slot.DrillObstacle(v, t)
 }
 
 // hasData reports whether volumes, directories or the label skep.one-node may decide the node of a service's tasks.

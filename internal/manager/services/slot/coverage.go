@@ -128,25 +128,3 @@ func DumpedVolume(all []DataMount) string {
 	}
 	return ""
 }
-
-// Outside describes the mounts of a task through which a drill could write to the storage of the real swarm: all but the
-// volumes on the disks of its own nodes, and the directories that a user has put there.
-func Outside(v DataView, t *cluster.Task) (found []string) {
-	for _, d := range Coverage(v, t) {
-		mounts := cluster.MountsOf(v.SpecOf(t.ServiceID, t.SpecVersion).Spec)
-		isLocal := func(m mount.Mount) bool {
-			return path.Clean(m.Target) == d.Target && cluster.OnNodeDisk(m) && !v.LocalVolume(m.Source).External()
-		}
-		directoryOfRealSwarm := d.Use.Volume.Directory() != "" && v.Node(d.Use.Volume.Home) == nil
-		if directoryOfRealSwarm || d.Use.Name == "" && !slices.ContainsFunc(mounts, isLocal) {
-			found = append(found, d.Description)
-		}
-	}
-	return found
-}
-
-// DrillReason returns why a task with mounts from Outside does not start in a drill.
-func DrillReason(outside []string) string {
-	return "in a drill it could write to the real swarm's storage through " + strings.Join(outside, ", ") +
-		". Mount that read-only, or a local volume in its place"
-}

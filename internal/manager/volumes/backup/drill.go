@@ -2,6 +2,7 @@ package backup
 
 import (
 	"slices"
+	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
@@ -36,5 +37,23 @@ func DropRuns(v store.View) (changes []store.Change) {
 		}
 		changes = append(changes, store.Services.Update(&s))
 	}
+	return changes
+}
+
+// EndDrill returns the writes that replace the tasks of a drill, which were started without a way out of the swarm.
+func EndDrill(v store.View, now time.Time) (changes []store.Change) {
+	for _, old := range v.Services() {
+		endsByItself := cluster.Job(old.Spec) || slot.ScheduleOf(old) != nil
+		if endsByItself || old == v.Gateway() || !slices.ContainsFunc(v.TasksOf(old.ID), (*cluster.Task).Active) {
+			continue
+		}
+
+		s, spec := *old, *old.Spec
+		spec.TaskTemplate.ForceUpdate++
+		slot.Release(&s, &spec, old.RegistryAuth, now)
+		s.Hook = old.Hook // this is no new version, so no hook is due
+		changes = append(changes, store.Services.Update(&s))
+	}
+
 	return changes
 }

@@ -111,7 +111,7 @@ func (c *Connector) Request(rec record.Record) network.SandboxRequest {
 		NoIPv6:      hc.Sysctls["net.ipv6.conf.all.disable_ipv6"] == "1",
 		Guarded:     !slices.Contains(caps.Bounding, "CAP_NET_ADMIN"),
 		Seal:        rec.Seal,
-		NoLinkLocal: rec.NoLinkLocal,
+		NoLinkLocal: rec.NoLinkLocal, Offline: rec.Offline,
 		ContainerID: rec.ID, ContainerName: rec.Name, Plain: !rec.Swarm, Hostname: rec.Config.Hostname, Domainname: rec.Config.Domainname, Dir: c.Records.Dir(rec.ID),
 		Ports: publishedPorts(rec), Exposed: slices.Collect(maps.Keys(rec.Config.ExposedPorts)), Clients: labels.Parse(rec.Config.Labels).PublishSources, DNS: hc.DNS, DNSSearch: hc.DNSSearch, DNSOptions: hc.DNSOptions, ExtraHosts: hc.ExtraHosts,
 	}

@@ -43,9 +43,11 @@ type Record struct {
 	Seal       string `json:",omitempty"` // the sealed stack whose cgroup and network rules it has
 	// NoLinkLocal closes link-local addresses to it, except for DNS.
 	NoLinkLocal bool `json:",omitempty"`
-	State       State
-	Restarts    int
-	Sandbox     Sandbox
+	// Offline lets it open connections only within its overlay networks.
+	Offline  bool `json:",omitempty"`
+	State    State
+	Restarts int
+	Sandbox  Sandbox
 	// ProcessLabel and MountLabel are the SELinux labels of its processes and of its files.
 	ProcessLabel, MountLabel string `json:",omitempty"`
 }

@@ -1,4 +1,4 @@
-// Package border writes the rules that limit what a container of a sealed stack reaches. They are in the container's own
+// Package border writes the rules that limit what a container reaches, above all in a sealed stack. They are in its own
 // network namespace, where a reload of the host's firewall does not touch them. They hold only against processes without
 // CAP_NET_ADMIN and CAP_NET_RAW.
 package border
