@@ -74,6 +74,8 @@ type Backup struct {
 	CPU time.Duration `json:",omitempty"`
 	// Purged is the stack whose purge has asked for this backup of the state, which retention then keeps for its values.
 	Purged string `json:",omitempty"`
+	// Access is a checksum of the access that a backup of the state has. It is empty if there is none.
+	Access string `json:",omitempty"`
 	// Final means that a user has accepted that no backups follow this one.
 	Final bool `json:",omitempty"`
 

@@ -66,7 +66,7 @@ type Cluster struct {
 	Drill bool `json:",omitempty"`
 	// UnloadedDumps has the ids of the dumps of services that a restore has started empty, by service id.
 	UnloadedDumps map[string][]string `json:",omitempty"`
-	// DumpLoads has those of UnloadedDumps that the leader loads, by their ids.
+	// DumpLoads has those of UnloadedDumps whose services get no connections meanwhile, by their ids.
 	DumpLoads map[string]DumpLoad `json:",omitempty"`
 	// SpecVersion is the Version of a user's last update, if managers have changed other fields
 	// since then. If it is zero, it is the same as Version. See UserVersion.

@@ -31,9 +31,11 @@ type PlannedRestore struct {
 	Services []string         `json:",omitempty"` // as in Transfer
 	// Load means that the leader loads the dump, unless one of Volumes turns out to have survived.
 	Load bool `json:",omitempty"`
+	// ByHand is set in the place of Load if the service has no load command.
+	ByHand bool `json:",omitempty"`
 }
 
-// DumpLoad is the state of a dump that the leader loads into a replica that a restore has started empty.
+// DumpLoad is the state of a dump that must be loaded into a replica that a restore has started empty.
 type DumpLoad struct {
 	// State is BackupPending, BackupRunning or BackupFailed. A load is never repeated, since that could double rows.
 	State  BackupState
@@ -43,6 +45,8 @@ type DumpLoad struct {
 	Undo string `json:",omitempty"`
 	// Replaced means that the replica has got other data after the failure, and no longer waits for the dump.
 	Replaced bool `json:",omitempty"`
+	// ByHand means that the service has no load command, so the user must load the dump. State is then empty.
+	ByHand bool `json:",omitempty"`
 }
 
 // Active reports whether the load waits or runs.
@@ -50,7 +54,7 @@ func (l DumpLoad) Active() bool { return l.State == BackupPending || l.State == 
 
 // LoadsDump reports whether a service gets no connections because of a DumpLoad. c may be nil.
 func (c *Cluster) LoadsDump(serviceID string) bool {
-	return c != nil && slices.ContainsFunc(c.UnloadedDumps[serviceID], func(id string) bool { return c.DumpLoads[id].State != "" })
+	return c != nil && slices.ContainsFunc(c.UnloadedDumps[serviceID], func(id string) bool { return c.DumpLoads[id] != DumpLoad{} })
 }
 
 // FormerNode is a node of a swarm that was lost. A new node with its host name gets its labels and its volumes.

@@ -2,13 +2,16 @@ package scenarios
 
 import (
 	"bytes"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
+	"github.com/skep-dev/skep/test/hosts/fixtures/visitors"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -106,5 +109,50 @@ func TestALostManagerIsRestoredFromATargetAndKeepsItsWorkers(t *testing.T) {
 		}
 		f.OutputIs("new", "new", "exec db.1 cat /d/file")
 		f.Do("new", "backup run")
+	})
+}
+
+func TestARestoreRevivesNoRevokedAccess(t *testing.T) {
+	for _, goesBack := range []bool{false, true} {
+		inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+			restore := "swarm restore --yes --advertise-addr eth0 --target " + backups.AddShare(f, "m1") + backups.PassphraseFlag(f)
+			for _, name := range []string{"stays", "leaves"} {
+				f.Do("m1", "access create --no-context --role admin "+name)
+			}
+			f.Do("m1", "backup run")
+
+			time.Sleep(10 * time.Minute)
+			f.Do("m1", "access rm leaves")
+			time.Sleep(time.Minute)
+			f.Skep("machine", "rm", "-f", "m1")
+			f.Skep("machine", "create", "new")
+
+			if goesBack {
+				f.Says("the access of leaves is not restored", "new", restore+" --time 5m")
+			} else {
+				f.Do("new", restore)
+			}
+			f.OutputIs("stays", "new", "access ls --format {{.Name}}")
+		})
+	}
+}
+
+func TestAServiceWhoseDumpIsLoadedByHandGetsNoVisitorsBefore(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		restore := "swarm restore --yes --advertise-addr eth0 --target " + backups.AddShare(f, "m1") + backups.PassphraseFlag(f)
+		f.Do("m1", "gateway enable --no-acme")
+		f.Do("m1", "service create --name db --http-host db.test --http-tls off --mount src=rows,dst=/d --backup @yearly",
+			"--backup-command", "echo rows", "site:v1")
+		f.Do("m1", "backup run")
+		f.Skep("machine", "rm", "-f", "m1")
+		f.Skep("machine", "create", "new")
+
+		f.Says("it gets no connections until then", "new", restore)
+		f.Running("new", "db", 1)
+		time.Sleep(time.Minute)
+		visitors.Await(f, "new", "http://db.test/", http.StatusServiceUnavailable)
+
+		f.Do("new", "backup accept db")
+		visitors.Await(f, "new", "http://db.test/", http.StatusOK)
 	})
 }

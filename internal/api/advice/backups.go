@@ -9,8 +9,8 @@ import (
 // TakeOverCommand returns the command that makes a swarm the owner of a target.
 func TakeOverCommand(target string) string { return "skep backup target update --take-over " + target }
 
-// LoadDumpHint says how to go on with a replica that a restore has started empty. load is zero if the leader
-// does not load the dump.
+// LoadDumpHint says how to go on with a replica that a restore has started empty. load is zero if the replica
+// may have data.
 func LoadDumpHint(service string, dump *cluster.Backup, load cluster.DumpLoad) string {
 	byHand := fmt.Sprintf("load its dump with 'skep backup dump %.12s | skep exec -i %s.%s COMMAND', where COMMAND reads it, such as psql. "+
 		"Then run 'skep backup accept %[2]s'", dump.ID, service, dump.Slot)
@@ -21,6 +21,8 @@ func LoadDumpHint(service string, dump *cluster.Backup, load cluster.DumpLoad) s
 		return load.Err + ". The service returns to its former data, which 'skep volume ls --nodes' lists"
 	case load.Replaced:
 		return load.Err + ". The service has other data now"
+	case load.ByHand:
+		return byHand + ": it gets no connections until then"
 	}
 	switch load.State {
 	case cluster.BackupPending:

@@ -97,7 +97,7 @@ func dataWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 			"safe to share, set the label %s=true", slot.Volumes(names), labels.ShareData)
 	}
 	if o := s.Options(); o.BackupCommand != nil && o.BackupLoadCommand == nil && len(slot.FirstUses(v, s)) > 0 {
-		add("a restore of the swarm would start it empty. Name the command that loads its dump in the label %s", labels.BackupLoadCommand)
+		add("after a restore of the swarm it would wait until you load its dump by hand. Name the command that does so in the label %s", labels.BackupLoadCommand)
 	}
 	if warning := slot.ContentionWarning(v, s); warning != "" {
 		add("%s", warning)

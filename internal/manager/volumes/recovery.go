@@ -28,6 +28,7 @@ type LostSwarm struct {
 	repo     *restic.Repo
 	repoID   string
 	snapshot restic.Snapshot
+	newest   restic.Snapshot // the last state of the same swarm
 }
 
 func isState(s restic.Snapshot) bool {
@@ -79,10 +80,13 @@ func FindSwarm(ctx context.Context, runner *restic.Runner, r skepapi.RecoveryReq
 		return nil, errs.Conflictf("%s has the backups of %d swarms. Their newest are of %s", s.target.URL, len(choices), strings.Join(choices, ", "))
 	}
 	// A snapshot limits the volumes too, unless it only confirms a plan, or is the newest of its swarm and so only chooses that.
-	older := slices.ContainsFunc(all, func(x restic.Snapshot) bool {
-		return swarmOf(x) == swarmOf(s.snapshot) && x.Time.After(s.snapshot.Time)
-	})
-	if r.Snapshot != "" && r.Until.IsZero() && r.Confirmed == nil && older {
+	s.newest = s.snapshot
+	for _, x := range all {
+		if swarmOf(x) == swarmOf(s.snapshot) && x.Time.After(s.newest.Time) {
+			s.newest = x
+		}
+	}
+	if r.Snapshot != "" && r.Until.IsZero() && r.Confirmed == nil && s.IsOlder() {
 		s.request.Until = s.snapshot.Time.UTC()
 	}
 	return s, nil
@@ -91,6 +95,14 @@ func FindSwarm(ctx context.Context, runner *restic.Runner, r skepapi.RecoveryReq
 // Write writes the state as `skep swarm restore` reads it.
 func (s *LostSwarm) Write(ctx context.Context, w io.Writer) error {
 	return s.repo.Dump(ctx, s.snapshot.ID, backup.StateFile, w)
+}
+
+// IsOlder reports whether the target has a newer state of the swarm.
+func (s *LostSwarm) IsOlder() bool { return s.newest.ID != s.snapshot.ID }
+
+// WriteNewest is Write for the newest state of the swarm.
+func (s *LostSwarm) WriteNewest(ctx context.Context, w io.Writer) error {
+	return s.repo.Dump(ctx, s.newest.ID, backup.StateFile, w)
 }
 
 // Prepare turns the state in st into that of a swarm which waits for its recovery, and returns what that brings back.

@@ -83,3 +83,20 @@ func usesArguments(script string) bool {
 
 	return allArguments.MatchString(script) || oneArgument.MatchString(expanded)
 }
+
+// tryPipefail runs the shell $0 with the option pipefail. The sh of Debian 12 lacks that option, but its images have bash.
+const tryPipefail = `for shell in "$0" bash; do "$shell" -o pipefail -c : 2>/dev/null && exec "$shell" -o pipefail "$@"; done; exec "$0" "$@"`
+
+// WithPipefail returns a command whose script, if it has a pipe, fails when any program in that pipe does.
+func WithPipefail(command []string) []string {
+	call, _ := Parse(command)
+	hasPipe := call.Inline && len(call.Operands) > 0 && strings.Contains(strings.ReplaceAll(call.Operands[0], "||", ""), "|")
+	if !hasPipe {
+		return command
+	}
+	if path.Base(command[0]) == "busybox" {
+		return slices.Concat(command[:2], []string{"-o", "pipefail"}, command[2:])
+	}
+
+	return slices.Concat([]string{command[0], "-c", tryPipefail}, command)
+}

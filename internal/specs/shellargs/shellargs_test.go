@@ -1,6 +1,8 @@
 package shellargs
 
 import (
+	"fmt"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -47,4 +49,21 @@ func FuzzEntrypointFor(f *testing.F) {
 			t.Errorf("%q is not the beginning of %q", got, all)
 		}
 	})
+}
+
+func TestAPipeFailsWithAnyOfItsPrograms(t *testing.T) {
+	for script, want := range map[string]string{
+		"false | cat":                 " exit status 1",
+		`echo "$0 $1" | cat`:          "first a  b <nil>",
+		"false || echo alone":         "alone <nil>",
+		"(echo half; exit 3) | cat -": "half exit status 3",
+	} {
+		for _, shell := range []string{"sh", "bash"} {
+			command := WithPipefail([]string{shell, "-c", script, "first", "a  b"})
+			out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).Output()
+			if got := fmt.Sprint(strings.TrimSpace(string(out)), " ", err); got != want {
+				t.Errorf("%s -c %q: got %q, want %q", shell, script, got, want)
+			}
+		}
+	}
 }

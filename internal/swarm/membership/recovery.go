@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 	"io"
+	"slices"
 	"time"
 
 	api "github.com/moby/moby/api/types/swarm"
@@ -11,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
+	"github.com/skep-dev/skep/internal/manager/volumes/backup"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
@@ -24,13 +26,16 @@ func (n *Node) Recover(ctx context.Context, req skepapi.RecoveryRequest) (plan s
 	if err != nil {
 		return plan, err
 	}
-	in, out := io.Pipe()
-	defer in.Close()
-	go func() { out.CloseWithError(lostSwarm.Write(ctx, out)) }() // ends with in
-	st, note, err := readBackup(in)
+	st, note, err := readFromTarget(ctx, lostSwarm.Write)
 	if err != nil {
 		return plan, err
 	}
+	warnings, err := revokeAgain(ctx, lostSwarm, st)
+	if err != nil {
+		return plan, err
+	}
+	defer func() { plan.Warnings = append(slices.Clip(plan.Warnings), warnings...) }()
+
 	addresses := api.InitRequest{ListenAddr: req.ListenAddr, AdvertiseAddr: req.AdvertiseAddr, DataPathAddr: req.DataPathAddr}
 	if req.StateOnly {
 		if plan, err = lostSwarm.PrepareState(st); err == nil && !req.DryRun {
@@ -51,4 +56,34 @@ func (n *Node) Recover(ctx context.Context, req skepapi.RecoveryRequest) (plan s
 		_, err := n.restore(run, st, note, addresses)
 		return err
 	})
+}
+
+// readFromTarget reads the backup that write produces.
+func readFromTarget(ctx context.Context, write func(context.Context, io.Writer) error) (*store.Store, backupNote, error) {
+	in, out := io.Pipe()
+	defer in.Close()
+	go func() { out.CloseWithError(write(ctx, out)) }() // ends with in
+
+	return readBackup(in)
+}
+
+// revokeAgain removes from st the access that was revoked after it, and returns warnings for the user.
+func revokeAgain(ctx context.Context, lost *volumes.LostSwarm, st *store.Store) ([]string, error) {
+	if !lost.IsOlder() {
+		return nil, nil
+	}
+
+	// A damaged newest state may be the reason for restoring an older one.
+	newest, _, unreadable := readFromTarget(ctx, lost.WriteNewest)
+	if unreadable != nil {
+		return []string{"the newest state cannot be read, so access that was revoked since this one returns: see 'skep access ls'"}, ctx.Err()
+	}
+
+	v := st.View()
+	changes, warnings := backup.RevokeAgain(v, newest.View())
+	if len(changes) == 0 {
+		return warnings, nil
+	}
+
+	return warnings, st.Apply(v.Index()+1, store.Entry{At: time.Now(), Changes: changes})
 }

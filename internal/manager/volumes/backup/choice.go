@@ -237,7 +237,9 @@ func (c *choice) addDump(b *cluster.Backup) {
 	empty := &cluster.Transfer{Volumes: restore.Volumes}
 	// Data that is not in these volumes may have survived, and in a drill it may be that of the real swarm.
 	elsewhere := slices.ContainsFunc(slot.Coverage(c.v, t), func(d slot.DataMount) bool { return !empty.Has(d.Use.Name) })
-	restore.Load = s.Options().BackupLoadCommand != nil && (empty.Has(dumpedVolume) || dumpedVolume == "" && len(restore.Volumes) > 0 && !elsewhere)
+	startsEmpty := empty.Has(dumpedVolume) || dumpedVolume == "" && len(restore.Volumes) > 0 && !elsewhere
+	restore.Load = startsEmpty && s.Options().BackupLoadCommand != nil
+	restore.ByHand = startsEmpty && !restore.Load
 	if dumpedVolume == "" && restore.Load && len(restore.Volumes) > 1 {
 		c.r.Warnings = append(c.r.Warnings, fmt.Sprintf("the %s of %s start empty, and get only what its dump has", slot.Volumes(empty.Names()), s.Spec.Name))
 	}

@@ -50,7 +50,7 @@ func (l *Loop) Run(ctx context.Context) error {
 		Name: "backup", Store: l.Store, Log: l.Log, Propose: l.Propose, Wake: workers.Ended,
 		Kinds: []store.Kind{
 			store.KindService, store.KindNode, store.KindCluster, store.KindTransfer, store.KindBackupTarget, store.KindBackup,
-			store.KindLocalVolume,
+			store.KindLocalVolume, store.KindGrant,
 		},
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v, work := l.Store.View(), map[string]func(context.Context){}

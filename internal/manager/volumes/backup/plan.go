@@ -194,7 +194,8 @@ func (p *planner) maintain(target *cluster.BackupTarget) {
 		s := p.v.ServiceByName(b.Service)
 		return b.Frequent && s != nil && s.CreatedAt.After(state[0].Started) && s.CreatedAt.Before(p.now)
 	})
-	if outdated || p.due(target.Schedule, target.CreatedAt, state) {
+	accessChanged := len(state) > 0 && state[0].Snapshot != "" && state[0].Access != accessSum(p.v)
+	if outdated || accessChanged || p.due(target.Schedule, target.CreatedAt, state) {
 		p.request(&cluster.Backup{Kind: cluster.BackupSwarm, Target: target.Name, Repository: cluster.SwarmRepository})
 	}
 	for _, repository := range Repositories(p.all, target.Name) {
@@ -311,6 +312,9 @@ func (p *planner) start() {
 		case reason == "" && free && running[host] < limit && !p.awaitsServices(&b) && !p.awaitsDeploy(&b):
 			count(&b)
 			b.State, b.Started, b.Err, b.Attempts = cluster.BackupRunning, p.now.UTC(), "", b.Attempts+1
+			if b.Kind == cluster.BackupSwarm {
+				b.Access = accessSum(p.v)
+			}
 		case reason != old.Err:
 			b.Err = reason
 		case reason != "" && b.BeforeDeploy && !p.within(old.UpdatedAt, deployPatience):

@@ -40,8 +40,8 @@ func PlanRecovery(v store.View) (plan skepapi.RecoveryPlan) {
 		plan.Backups = append(plan.Backups, shown)
 	}
 	for _, s := range v.Services() {
-		if outside := slot.Outside(v, replicas(v, s)[0]); plan.Drill && len(outside) > 0 {
-			plan.Warnings = append(slices.Clip(plan.Warnings), "service "+s.Spec.Name+" waits: "+slot.DrillReason(outside))
+		if obstacle := slot.DrillObstacle(v, replicas(v, s)[0]); plan.Drill && obstacle != "" {
+			plan.Warnings = append(slices.Clip(plan.Warnings), "service "+s.Spec.Name+" waits: "+obstacle)
 		}
 		if warning := constraintWarning(s, plan.Nodes, plan.Drill); warning != "" {
 			plan.Warnings = append(slices.Clip(plan.Warnings), warning)
@@ -222,7 +222,8 @@ func Restores(v store.View, now time.Time, newID func() string) (changes []store
 				continue
 			case isDump:
 				lost := !slices.ContainsFunc(o.Copies, func(c cluster.VolumeCopy) bool { return v.Node(c.NodeID) != nil })
-				empty[o.Name], restore.Load = o.Version > 0 && lost, restore.Load && lost
+				empty[o.Name] = o.Version > 0 && lost
+				restore.Load, restore.ByHand = restore.Load && lost, restore.ByHand && lost
 				continue
 			case survived:
 				t.From = o.Home
@@ -237,6 +238,9 @@ func Restores(v store.View, now time.Time, newID func() string) (changes []store
 			c.UnloadedDumps[t.Services[0]] = append(c.UnloadedDumps[t.Services[0]], b.ID)
 			if restore.Load && survivors == 0 {
 				c.DumpLoads[b.ID] = cluster.DumpLoad{State: cluster.BackupPending}
+			}
+			if restore.ByHand && survivors == 0 {
+				c.DumpLoads[b.ID] = cluster.DumpLoad{ByHand: true}
 			}
 		}
 	}

@@ -74,6 +74,8 @@ func endWaits(v store.View, t *cluster.Transfer) []store.Change {
 			ended, load.Replaced = true, true
 			if wasRequested := load.State != ""; wasRequested { // its record stays, since a client may wait for the result
 				c.DumpLoads[id] = load
+			} else {
+				delete(c.DumpLoads, id)
 			}
 			return true
 		})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/confine"
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/specs/shellargs"
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
@@ -70,7 +71,7 @@ func (s *Server) runCommand(ctx context.Context, req datacall.Request, stdin io.
 		return "", err
 	}
 	id, err := s.Engine.ExecCreate(ctx, req.Container, container.ExecCreateRequest{
-		Cmd: req.Command, AttachStdin: stdin != nil, AttachStdout: true, AttachStderr: true,
+		Cmd: shellargs.WithPipefail(req.Command), AttachStdin: stdin != nil, AttachStdout: true, AttachStderr: true,
 	})
 	if err != nil {
 		return "", err
