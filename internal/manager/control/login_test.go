@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
@@ -42,6 +44,25 @@ func TestUpdatesAndRollbacksSayWhatTheySwitchOff(t *testing.T) {
 			if err != nil || strings.Contains(strings.Join(got.Warnings, ""), c.says) != (i != 1) {
 				t.Errorf("%v, change %d: %q, %v", c.labels, i, got.Warnings, err)
 			}
+		}
+	}
+}
+
+func TestNoPublishedPortBypassesALogin(t *testing.T) {
+	for _, c := range []struct {
+		target  uint32
+		sources string
+		refused bool
+	}{{target: 3000, refused: true}, {target: 22}, {target: 3000, sources: "10.0.0.0/8"}} {
+		spec := editedSpec(withLabels("skep.http.host", "a.test", "skep.http.port", "3000", "skep.http.login", "alice"))
+		spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: c.target, PublishedPort: 8123}}}
+		if c.sources != "" {
+			spec.Labels["skep.publish.sources"] = c.sources
+		}
+
+		_, err := swarmWithObjects(t, store.Format).apis["m1"].Services.Create(t.Context(), *spec, ServiceOptions{})
+		if (err != nil) != c.refused || err != nil && !strings.Contains(err.Error(), "would bypass the login") {
+			t.Errorf("%+v: %v", c, err)
 		}
 	}
 }

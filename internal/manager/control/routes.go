@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -23,6 +24,7 @@ func (d *draft) checkRoutes() {
 	d.checkGatewayPortsFree()
 	d.checkDashboardNames()
 	d.checkHostLabels()
+	d.checkLoginBypass()
 	if _, named := d.spec.Labels[labels.HTTPHost]; !named {
 		routed := route.Wanted(d.spec.Labels) && len(route.Parse(d.spec.Name, d.spec.Labels).Routers) > 0
 		for _, name := range slices.Sorted(maps.Keys(d.spec.Labels)) {
@@ -39,6 +41,21 @@ func (d *draft) checkRoutes() {
 		d.add(invalid("the gateway cannot reach tasks in the network host or none (%s)", labels.HTTPHost))
 	}
 	d.checkClaims()
+}
+
+// checkLoginBypass refuses to publish a port that the gateway serves only after a login, unless its clients are named.
+func (d *draft) checkLoginBypass() {
+	if o := d.options(); len(o.HTTPLogin) == 0 || len(o.PublishSources) > 0 {
+		return
+	}
+
+	routed := route.Parse(d.spec.Name, d.spec.Labels).Ports(cluster.DefaultHTTPPort(d.spec))
+	for _, p := range portsOf(d.spec) {
+		if p.Protocol == network.TCP && slices.Contains(routed, uint16(p.TargetPort)) {
+			d.add(invalid("the published port %d would bypass the login (%s): remove it and set the label %s=%[1]d, or name its "+
+				"clients in the label %[4]s", p.TargetPort, labels.HTTPLogin, labels.HTTPPort, labels.PublishSources))
+		}
+	}
 }
 
 // checkHostLabels refuses a main host name that the service does not have, and what an older manager would not serve.
