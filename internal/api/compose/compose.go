@@ -102,6 +102,8 @@ type Payload struct {
 	Templating *swarm.Driver     `json:",omitempty"`
 	Data       []byte            `json:"-"` // not stored in revisions
 	Sum        string            // checksum of the content
+	// Unread means that Data only stands for the output of a command that was not run.
+	Unread bool `json:"-"`
 	// Key is the name of a secret in the files, if a stored secret can replace it.
 	Key string `json:",omitempty"`
 }
@@ -240,6 +242,8 @@ type Source struct {
 	Literal  bool      // do not replace variables
 	Pasted   bool      // the files are text from another computer, as in the dashboard, so they must not refer to files of this one
 	Cloned   bool      // the working directory has only the files of a commit
+	// NoCommands leaves the secrets that come from a command Unread, so that comparing the files of a stranger is safe.
+	NoCommands bool
 	// Lenient makes missing variables, env files and files of secrets Stack.Obstacles instead of errors.
 	Lenient bool
 	// OnFirstFile is called with the first Compose file before it is parsed. It may be nil.

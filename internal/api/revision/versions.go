@@ -1,6 +1,7 @@
 package revision
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"maps"
@@ -38,6 +39,17 @@ func SetSums(want *compose.Stack, swarmID string) error {
 		want.Configs[i].Sum = ConfigSum(p.Data)
 	}
 	return nil
+}
+
+// AssumeUnchanged gives the unread secrets of a stack the checksums that they have in its live revision.
+func AssumeUnchanged(want *compose.Stack, have *State) {
+	for _, live := range cmp.Or(have.Live().Stack, &compose.Stack{}).Secrets {
+		for i, p := range want.Secrets {
+			if p.Unread && p.Name == PlainName(&live) {
+				want.Secrets[i].Sum = live.Sum
+			}
+		}
+	}
 }
 
 // SecretSum returns the checksum of a secret, which users can read who cannot read the secret. So it is expensive to

@@ -122,6 +122,7 @@ func deployCommand(docker command.Cli, read Reader, builder Builder) *cobra.Comm
 				return err
 			}
 			src.builds.dryRun, src.builds.quiet, src.withholdsAuth = run.dryRun, run.quiet, !run.sendAuth
+			src.NoCommands = run.dryRun
 			run.decideByHand(docker, src.strict, false /* remedy */)
 			defer run.flush(docker.Err())
 
@@ -145,6 +146,8 @@ func deployCommand(docker command.Cli, read Reader, builder Builder) *cobra.Comm
 
 func diffCommand(docker command.Cli, read Reader, builder Builder) *cobra.Command {
 	src := sourceFlags{findings: &findings{}, reader: read, builds: buildFlags{builder: builder, dryRun: true, diff: true}}
+	src.NoCommands = true
+
 	var run runFlags
 	var exitCode bool
 	cmd := &cobra.Command{

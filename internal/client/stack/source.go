@@ -203,6 +203,7 @@ func (f *sourceFlags) complete(ctx context.Context, user caller, want *compose.S
 func (f *sourceFlags) examineUnbuilt(ctx context.Context, api client.APIClient, want *compose.Stack) error {
 	have := f.facts.state
 	found := cmp.Or(checkExternal(ctx, api, want), revision.SetSums(want, f.facts.clusterID))
+	revision.AssumeUnchanged(want, have)
 
 	draft := revision.WithVersionNames(want, have)
 	for i := range draft.Services { // pinImages sets the platforms in Placement, which want must not share
@@ -259,6 +260,7 @@ func (f *sourceFlags) plan(ctx context.Context, user caller, want *compose.Stack
 	if err := revision.SetSums(want, f.facts.clusterID); err != nil {
 		return nil, err
 	}
+	revision.AssumeUnchanged(want, have)
 
 	versioned := revision.WithVersionNames(want, have)
 	if external == nil {

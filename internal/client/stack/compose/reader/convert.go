@@ -249,6 +249,12 @@ func payloads[T types.SecretConfig | types.ConfigObjConfig](c converter, noun st
 		if noun == "secret" && p.Driver == nil && p.Templating == nil {
 			p.Key = key
 		}
+		if c.src.NoCommands && o.Extensions[commandField] != nil {
+			c.note("%s %s is taken as unchanged, since only a deploy runs its %s", noun, key, commandField)
+			p.Data, p.Unread = []byte(lackingValue), true
+			out = append(out, p)
+			continue
+		}
 		if p.Data, err = c.content(o, limit); err != nil && o.Extensions[commandField] == nil && !c.uses(noun, key) {
 			c.note("%s %s is skipped, since no service uses it: %v", noun, key, err)
 			continue
