@@ -8,6 +8,8 @@ type Alert struct {
 	Meta
 	Problem
 	Ended time.Time `json:",omitzero"`
+	// Replaced means that it has ended because a further failure has got an alert of its own.
+	Replaced bool `json:",omitempty"`
 	// Cause is the id of the alert that stands for this one.
 	Cause string `json:",omitempty"`
 	// Repeats counts the reminders of it, and RepeatedAt is the time of the last.

@@ -28,8 +28,8 @@ const (
 	crashMargin = 5 * time.Minute
 )
 
-// loggedDuring returns what was logged during a request by its task, and by the services of its stack that have data or
-// that its service needs. It reads only services whose ids are in allowed.
+// loggedDuring returns what was logged during a request by its task, and by the services of its stack that have data, and by
+// those of any stack that its service needs. It reads only services whose ids are in allowed.
 func loggedDuring(ctx context.Context, node *membership.Node, v store.View, r skepapi.Request, allowed []string) (
 	log []skepapi.RequestLine, missing []string,
 ) {
@@ -37,8 +37,8 @@ func loggedDuring(ctx context.Context, node *membership.Node, v store.View, r sk
 	services := []*cluster.Service{own}
 	for _, id := range allowed {
 		s := v.Service(id)
-		neighbour := s != own && r.Stack != "" && s.Spec.Labels[cluster.LabelStack] == r.Stack
-		if neighbour && len(services) < maxRequestLogs && (hasVolume(s) || problems.MayNeed(v, own.ID, id)) {
+		hasItsData := r.Stack != "" && s.Spec.Labels[cluster.LabelStack] == r.Stack && hasVolume(s)
+		if s != own && len(services) < maxRequestLogs && (hasItsData || problems.MayNeed(v, own.ID, id)) {
 			services = append(services, s)
 		}
 	}

@@ -130,7 +130,11 @@ func (w *world) expect(receiver string, want ...string) []send.Message {
 	defer w.mu.Unlock()
 	messages, got := w.got[receiver], []string{}
 	for _, m := range messages {
-		got = append(got, fmt.Sprint(m.Event, " ", m.Kind, " ", m.Name))
+		event := string(m.Event)
+		if m.Replaced {
+			event = "replaced"
+		}
+		got = append(got, fmt.Sprint(event, " ", m.Kind, " ", m.Name))
 	}
 	if !slices.Equal(got, want) {
 		w.t.Fatalf("%s: %s has got %q, want %q", time.Now().UTC(), receiver, got, want)

@@ -40,7 +40,7 @@ type suspect struct {
 
 // loggedErrors returns the errors that were logged while a site or a deploy failed, as lines of the form SERVICE: ERROR.
 // names has the services that have logged them. The service that has failed comes first.
-func (s *Sender) loggedErrors(ctx context.Context, v store.View, a *cluster.Alert) (lines, names []string) {
+func (s *Sender) loggedErrors(ctx context.Context, v store.View, to *cluster.Receiver, a *cluster.Alert) (lines, names []string) {
 	quote := func(service string, found []string) {
 		for _, line := range found {
 			if line = service + ": " + line; !slices.Contains(lines, line) {
@@ -59,7 +59,7 @@ func (s *Sender) loggedErrors(ctx context.Context, v store.View, a *cluster.Aler
 
 	// Without a word of error, the last lines are the best guess. Those of a migration are not in the service's log.
 	guess := r != nil && r.Failure.Output == "" && r.Failure.Code != cluster.FailedMigration
-	all := suspects(v, a, r)
+	all := suspects(v, to, a, r)
 	for i, log := range s.readLogs(ctx, v, all) {
 		found := lastDistinct(log, errorsShown, all[i].isError)
 		if len(found) == 0 && all[i].failed && guess {
@@ -106,9 +106,9 @@ func redact(lines []string, stack *cluster.Stack) {
 	}
 }
 
-// suspects returns at most maxSuspects services of an alert's stack, the failed one first. Only alerts about a site have
-// any, and those about a revision r, which is otherwise nil.
-func suspects(v store.View, a *cluster.Alert, r *cluster.Revision) (all []suspect) {
+// suspects returns at most maxSuspects services of an alert's stack, the failed one first, and then those that it needs in
+// other stacks of the receiver. Only alerts about a site have any, and those about a revision r, which is otherwise nil.
+func suspects(v store.View, to *cluster.Receiver, a *cluster.Alert, r *cluster.Revision) (all []suspect) {
 	subject := suspect{Service: v.Service(a.ServiceID), failed: true, since: a.Since.Add(-lead)}
 	switch {
 	case r != nil: // later tasks are those of its undo
@@ -123,6 +123,13 @@ func suspects(v store.View, a *cluster.Alert, r *cluster.Revision) (all []suspec
 	for _, s := range v.Services() {
 		inStack := a.Stack != "" && s.Spec.Labels[cluster.LabelStack] == a.Stack
 		if inStack && s != subject.Service && (r != nil || problems.MayNeed(v, subject.ID, s.ID)) {
+			all = append(all, suspect{Service: s, since: subject.since, until: subject.until})
+		}
+	}
+	for _, s := range v.Services() {
+		stack := s.Spec.Labels[cluster.LabelStack]
+		isOther := stack != a.Stack && subject.Service != nil && receives(to, &cluster.Problem{Stack: stack})
+		if isOther && problems.MayNeed(v, subject.ID, s.ID) {
 			all = append(all, suspect{Service: s, since: subject.since, until: subject.until})
 		}
 	}

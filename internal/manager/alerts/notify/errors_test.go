@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/alerts/send"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -26,9 +28,31 @@ func TestAMessageQuotesEachErrorOnceAndOnlyOfItsStack(t *testing.T) {
 		return []string{"03:00 KeyError: price", "03:01 FATAL: too many clients", "03:02 FATAL: too many clients", "03:03 GET /terror-films 200"}
 	}}
 	for _, p := range []cluster.Problem{{Kind: health.Site.Alert(), ServiceID: "shop_web", Stack: "shop"}, {Kind: health.Deploy.Alert(), Stack: "shop"}} {
-		got, _ := s.loggedErrors(t.Context(), w.View(), &cluster.Alert{Problem: p})
+		got, _ := s.loggedErrors(t.Context(), w.View(), &cluster.Receiver{}, &cluster.Alert{Problem: p})
 		if want := []string{"shop_web: 03:00 KeyError: price", "shop_web: 03:02 FATAL: too many clients"}; !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, want %q", p.Kind, got, want)
+		}
+	}
+}
+
+func TestAMessageNamesADependencyInAnotherStackOfItsReceiver(t *testing.T) {
+	w := volumetest.New(t, "a")
+	for name, stack := range map[string]string{"shop_web": "shop", "bank_db": "bank", "bank_web": "bank"} {
+		w.AddService(name, 1, nil, cluster.LabelStack+"="+stack)
+		s := *w.View().Service(name)
+		s.Spec = new(*s.Spec)
+		s.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "shared"}}
+		s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Env: []string{"DB=bank_db"}}
+		w.Write(store.Services.Update(&s))
+		w.Start(name, 1, "a", cluster.StateRunning)
+	}
+
+	s := &Sender{Lines: func(context.Context, string, int, time.Time) []string { return []string{"FATAL: too many clients"} }}
+	a := &cluster.Alert{Problem: cluster.Problem{Kind: health.Site.Alert(), ServiceID: "shop_web", Stack: "shop"}}
+	for want, stacks := range map[string][]string{"shop_web bank_db": nil, "shop_web": {"shop"}} {
+		_, got := s.loggedErrors(t.Context(), w.View(), &cluster.Receiver{ReceiverSpec: cluster.ReceiverSpec{Stacks: stacks}}, a)
+		if strings.Join(got, " ") != want {
+			t.Errorf("a receiver of %q is told of %q, want %q", stacks, got, want)
 		}
 	}
 }

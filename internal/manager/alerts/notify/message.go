@@ -45,6 +45,7 @@ func (s *Sender) message(v store.View, a *cluster.Alert, event send.Event) send.
 	}
 	if event == send.Resolved {
 		m.Ended, m.Advice = a.Ended, ""
+		m.Replaced = a.Replaced
 		m.Removed = a.ServiceID != "" && v.Service(a.ServiceID) == nil || a.NodeID != "" && v.Node(a.NodeID) == nil
 	}
 	return m
@@ -74,7 +75,7 @@ func (s *Sender) sendNext(ctx context.Context, v store.View, r *cluster.Receiver
 			m.Advice = strings.TrimSpace(s.failingPages(ctx, v, a) + m.Advice)
 		}
 
-		lines, services := s.loggedErrors(ctx, v, a)
+		lines, services := s.loggedErrors(ctx, v, r, a)
 		if len(services) > 0 {
 			m.Advice += " Errors of that time are in the logs of " + strings.Join(services, ", ") + "."
 		}

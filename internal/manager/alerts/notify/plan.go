@@ -176,12 +176,17 @@ func (x *pass) resolveDelay(key string) time.Duration {
 	return x.delay << min(flaps, maxDoublings)
 }
 
-// replace ends the alerts whose update, deploy or commit was followed by another that has failed too, without a message.
+// replace ends the alerts whose update, deploy or commit was followed by another that has failed too.
+// Only webhooks are told of that end, since programs keep track of ids and people would take it for a repair.
 // The new failure is due in the same pass: after a quick correction, receivers would otherwise get no news of either.
 func (x *pass) replace(found []problems.Found) {
 	for _, p := range found {
 		if a := x.open[p.Key()]; a != nil && isLaterFailure(p, a) && x.now.Sub(p.Attempt) >= max(p.Delay, boardLag) {
-			a.Ended, a.Deliveries = x.now, map[string]cluster.Delivery{}
+			a.Ended, a.Replaced = x.now, true
+			maps.DeleteFunc(a.Deliveries, func(id string, d cluster.Delivery) bool {
+				r := store.Receivers.Get(x.v, id)
+				return r == nil || r.Type != cluster.ReceiverWebhook || d != cluster.DeliveryTold
+			})
 			x.replaced[a.ID], x.seen[p.Key()] = a, sighting{x.now.Add(-p.Delay), x.now, p}
 			delete(x.open, p.Key())
 		}

@@ -39,6 +39,8 @@ type Message struct {
 	Ended time.Time `json:",omitzero"`
 	// Repeat numbers the weekly reminders of a problem.
 	Repeat int `json:",omitempty"`
+	// Replaced means that the problem goes on with a further failure, which has another ID.
+	Replaced bool `json:",omitempty"`
 	// Removed means that the problem has ended since its service or node is gone.
 	Removed  bool     `json:",omitempty"`
 	Affected []string `json:",omitempty"` // the problems that this one has caused
