@@ -152,7 +152,7 @@ func (p *planner) history(s *cluster.Service, tasks []*cluster.Task) (deleted bo
 		if excess <= 0 {
 			continue
 		}
-		evidence := p.evidence(s, pl)
+		evidence := append(p.evidence(s, pl), p.failedRevisions(s)...)
 		for _, t := range pl.Tasks[:len(pl.Tasks)-1] {
 			// The last task of the place and the evidence stay, as do tasks that are wanted or have not ended.
 			// Status.Ended is set while the node still has the task's volumes mounted.
@@ -184,6 +184,22 @@ func (p *planner) evidence(s *cluster.Service, pl slot.Place) (tasks []*cluster.
 			tasks = append(tasks, t)
 		}
 	}
+	return tasks
+}
+
+// failedRevisions returns the tasks that have failed the last revisions of a service's stack. The history and the dashboard
+// lead to their logs.
+func (p *planner) failedRevisions(s *cluster.Service) (tasks []*cluster.Task) {
+	const revisions = 10
+
+	stack := s.Spec.Labels[cluster.LabelStack]
+	history := store.History(p.v, stack)
+	for _, r := range history {
+		if r.Failure != nil && history.Newest().Number-r.Number < revisions {
+			tasks = append(tasks, p.v.Task(r.Failure.TaskID))
+		}
+	}
+
 	return tasks
 }
 

@@ -189,3 +189,22 @@ func TestPlainContainersLeaveNoHistory(t *testing.T) {
 		t.Errorf("remaining tasks = %v, network = %v; want both deleted", left, g.s.View().Network("n"))
 	}
 }
+
+func TestTheTaskThatHasFailedARevisionIsKept(t *testing.T) {
+	g := newStage(t)
+	web := *g.s.View().Service("web")
+	web.Spec = &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "web", Labels: map[string]string{cluster.LabelStack: "shop"}}}
+	g.apply(
+		store.Services.Update(&web), store.Stacks.Create(&cluster.Stack{Name: "shop", Oldest: 1, Revision: 1}),
+		store.Revisions.Create(&cluster.Revision{Stack: "shop", Number: 1, Failure: &cluster.Failure{TaskID: "t1"}}),
+	)
+
+	for i := range 8 {
+		g.task(fmt.Sprint("t", i), cluster.StateShutdown, cluster.StateFailed)
+	}
+	g.task("t8", cluster.StateRunning, cluster.StateRunning)
+
+	if left := g.pass(); !slices.Equal(left, []string{"t1", "t5", "t6", "t7", "t8"}) {
+		t.Errorf("%v are left", left)
+	}
+}
