@@ -395,6 +395,23 @@ func TestVolumesOfAProjectAreKeptInAnySwarm(t *testing.T) {
 	p.warns("each node has its own")
 }
 
+func TestReplicasThatShareAVolumeWithAnotherServiceStayWithIt(t *testing.T) {
+	p := newProject(t, `prod.yml=
+services:
+  web: {image: i, deploy: {replicas: 2}, volumes: [uploads:/u]}
+  worker: {image: i, deploy: {replicas: 2}, volumes: [uploads:/u]}
+  cache: {image: i, deploy: {replicas: 2}, volumes: [cache:/c]}
+volumes: {uploads: , cache: }`)
+	plan, err := p.plan(compose.Source{Files: []string{"prod.yml"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, s := range plan.Stack.Services {
+		p.is(s.Spec.Labels[labels.KeepData], map[string]string{"web": "true", "worker": "true"}[s.Name])
+	}
+}
+
 func TestServicesShareTheCopyOfAPathUnlessItsWritesMayBeDropped(t *testing.T) {
 	p := newProject(t, "public/index.html")
 	const file = "services: {gen: {image: i, volumes: [./public:/p]}, web: {image: i, volumes: [./public:/w:ro]}}\n"

@@ -71,7 +71,7 @@ func (t *translator) keepData(s *compose.Service) {
 	several := r != nil && *r.Replicas > 1
 	shared := slices.DeleteFunc(cluster.NamedVolumes(&s.Spec), func(m mount.Mount) bool { return strings.Contains(m.Source, "{{") })
 	uncovered := several && len(shared) > 0 || t.KeepData == nil && !several && (r != nil || len(shared) > 0)
-	byDefault := t.stack.ForCompose || (t.Pasted || t.Cloned) && !several && len(shared) > 0
+	byDefault := t.stack.ForCompose || (t.Pasted || t.Cloned) && !several && len(shared) > 0 || several && t.sharesStorage(s)
 	switch {
 	case slices.ContainsFunc(cluster.MountsOf(&s.Spec), func(m mount.Mount) bool { return folderOf(m) != "" || created(m) && !m.ReadOnly }):
 		s.Spec.Labels[labels.KeepData] = "true"
@@ -84,6 +84,15 @@ func (t *translator) keepData(s *compose.Service) {
 		t.warn("service %s: unless the volume %s is kept, each node has its own. The label %s=true gives all replicas the same one",
 			s.Name, shared[0].Source, labels.KeepData)
 	}
+}
+
+// sharesStorage reports whether another service of the stack has a volume of s, so that replicas on a second node would
+// miss its files.
+func (t *translator) sharesStorage(s *compose.Service) bool {
+	return slices.ContainsFunc(t.stack.Services, func(other compose.Service) bool {
+		onEveryNode := global(&other) || labels.IsOff(labels.Parse(other.Spec.Labels).KeepData)
+		return other.Name != s.Name && !onEveryNode && t.shareStorage(&s.Spec, &other.Spec)
+	})
 }
 
 // keepTogether labels the services that must run on one node: all with x-skep.one_node, and otherwise those that are
