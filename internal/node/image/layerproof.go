@@ -2,26 +2,29 @@ package image
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/url"
 	"slices"
 	"strings"
 
+	"github.com/containerd/containerd/v2/core/content"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/containerd/containerd/v2/pkg/archive/compression"
 	"github.com/containerd/containerd/v2/pkg/labels"
+	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	"github.com/opencontainers/go-digest"
-	"github.com/opencontainers/image-spec/identity"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/errs"
 )
 
-// layerProof makes the registry of a sealed stack send the layers that this host has from elsewhere. A pull skips those,
-// so a registry could otherwise give its image the files of another stack by naming their digests.
+// layerProof makes the registry of a sealed stack send each layer before the pull begins. A pull skips the layers that this
+// host has, or gets meanwhile, so a registry could otherwise give its image the files of another stack by naming their digests.
 type layerProof struct {
 	store      *Store
 	registry   remotes.Fetcher
@@ -49,7 +52,7 @@ func (p layerProof) wrap(h images.Handler) images.Handler {
 	})
 }
 
-// check verifies each layer of an image that this host has already, unless it is known to come from p.repository.
+// check verifies each layer of an image, unless it is known to come from p.repository.
 func (p layerProof) check(ctx context.Context, config ocispec.Descriptor, layers []ocispec.Descriptor) error {
 	var image ocispec.Image
 	if err := fetchJSON(ctx, p.registry, config, &image); err != nil {
@@ -62,25 +65,53 @@ func (p layerProof) check(ctx context.Context, config ocispec.Descriptor, layers
 		return errs.Invalidf("the layers of %s do not fit its configuration", reference.FamiliarName(p.repository))
 	}
 	host := (&url.URL{Host: reference.Domain(p.repository)}).Hostname()
-	chains := identity.ChainIDs(slices.Clone(diffIDs))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(max(p.store.downloads, 1))
 	for i, l := range layers {
-		blob, blobErr := p.store.client.ContentStore().Info(ctx, l.Digest)
-		_, snapshotErr := p.store.client.SnapshotService(p.store.snapshotter).Stat(ctx, chains[i].String())
-		isNew := blobErr != nil && snapshotErr != nil // the pull then fetches and verifies it
+		blob, _ := p.store.client.ContentStore().Info(ctx, l.Digest) // a missing one has no labels
 		sources := strings.Split(blob.Labels[labels.LabelDistributionSource+"."+host], ",")
-		isProven := slices.Contains(sources, reference.Path(p.repository)) && blob.Labels[labels.LabelUncompressed] == diffIDs[i].String()
-		if isNew || isProven {
+		if slices.Contains(sources, reference.Path(p.repository)) && blob.Labels[labels.LabelUncompressed] == diffIDs[i].String() {
 			continue
 		}
-		if err := p.verify(ctx, l, diffIDs[i]); err != nil {
-			return fmt.Errorf("layer %s: %w", l.Digest, err)
-		}
+
+		group.Go(func() error {
+			if err := p.download(ctx, l, diffIDs[i]); err != nil {
+				return fmt.Errorf("layer %s: %w", l.Digest, err)
+			}
+			return nil
+		})
 	}
+
+	return group.Wait()
+}
+
+// download verifies a layer and stores it, so that the pull need not fetch it again.
+func (p layerProof) download(ctx context.Context, layer ocispec.Descriptor, diffID digest.Digest) error {
+	blobs, ref := p.store.client.ContentStore(), remotes.MakeRefKey(ctx, layer)
+	w, err := content.OpenWriter(ctx, blobs, content.WithRef(ref), content.WithDescriptor(layer))
+	if errdefs.IsAlreadyExists(err) {
+		return p.verify(ctx, layer, diffID, io.Discard)
+	}
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+
+	if err := w.Truncate(0); err != nil { // an unfinished download may be from another registry
+		return err
+	}
+	if err := p.verify(ctx, layer, diffID, w); err != nil {
+		return errors.Join(err, w.Truncate(0))
+	}
+	if err := w.Commit(ctx, layer.Size, layer.Digest); !errdefs.IsAlreadyExists(err) {
+		return err
+	}
+
 	return nil
 }
 
-// verify downloads a layer, and compares it with its digests before and after decompression.
-func (p layerProof) verify(ctx context.Context, layer ocispec.Descriptor, diffID digest.Digest) error {
+// verify copies a layer from the registry to w, and compares it with its digests before and after decompression.
+func (p layerProof) verify(ctx context.Context, layer ocispec.Descriptor, diffID digest.Digest, w io.Writer) error {
 	body, err := p.registry.Fetch(ctx, layer)
 	if err != nil {
 		return err
@@ -89,7 +120,7 @@ func (p layerProof) verify(ctx context.Context, layer ocispec.Descriptor, diffID
 	unpacking := unpackProgress{progress: p.progress}
 	defer watch(ctx, func(context.Context) { unpacking.report(layer.Digest) })()
 	packedSum := layer.Digest.Verifier()
-	plain, err := compression.DecompressStream(io.TeeReader(io.LimitReader(body, layer.Size), packedSum))
+	plain, err := compression.DecompressStream(io.TeeReader(io.LimitReader(body, layer.Size), io.MultiWriter(packedSum, w)))
 	if err != nil {
 		return err
 	}
