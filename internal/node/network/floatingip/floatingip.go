@@ -2,7 +2,7 @@
 // them to neighbours. Managers decide which node has which address.
 //
 // The kernel holds each address with a short lifetime that is renewed, so that no address outlives the
-// daemon by more than that. The lifetime also marks the addresses as skep's.
+// daemon by more than that, unless the swarm has no other node. The lifetime also marks the addresses as skep's.
 package floatingip
 
 import (
@@ -28,10 +28,15 @@ const (
 	// down.
 	lease      = 10 * time.Second
 	renewAfter = 2 * time.Second
+	// soleLease is the lifetime on the only node of a swarm. No other program gives an address a finite one that is so long.
+	soleLease = 20 * 365 * 24 * time.Hour
 )
 
 // Host manages the floating addresses of a host. It is not safe for concurrent use.
 type Host struct {
+	// Alone means that no other node could take an address over, so that it should stay while the daemon hangs or restarts.
+	Alone bool
+
 	links   *link.Host
 	ns      netns.NsHandle
 	log     *slog.Logger
@@ -112,6 +117,9 @@ func (h *Host) hold(f netip.Prefix, all []netlink.Addr, self netip.Addr, present
 	}
 	a := link.Address(f)
 	a.LinkIndex, a.ValidLft = index, int(lease/time.Second)
+	if h.Alone {
+		a.ValidLft = int(soleLease / time.Second)
+	}
 	n := neighbour.On(h.ns, dev.Attrs())
 	if disconnected && n.Owner(f.Addr()) != nil {
 		h.yielded[f.Addr()] = true
@@ -170,9 +178,12 @@ func (h *Host) drop(a netlink.Addr, reason string) error {
 	return nil
 }
 
-// isFloating reports whether an address was added by this package: only those have such a short lifetime.
+// isFloating reports whether an address was added by this package: only those have such a short or such a long lifetime.
 func isFloating(a netlink.Addr) bool {
-	return a.PreferedLft == 0 && 0 < a.ValidLft && a.ValidLft <= int(lease/time.Second)
+	left := time.Duration(a.ValidLft) * time.Second
+	isShort, isLong := 0 < left && left <= lease, soleLease/2 < left && left <= soleLease
+
+	return a.PreferedLft == 0 && (isShort || isLong)
 }
 
 func addrOf(a netlink.Addr) netip.Addr {

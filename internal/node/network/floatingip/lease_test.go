@@ -23,3 +23,34 @@ func TestAddressOutlivesItsDaemonByTenSecondsAtMost(t *testing.T) {
 		}
 	}
 }
+
+func TestTheOnlyNodeKeepsItsAddressWithoutItsDaemon(t *testing.T) {
+	h := twoHosts(t)[0]
+	floats := []netip.Prefix{netip.MustParsePrefix("10.9.0.50/32"), netip.MustParsePrefix("fd09::50/128")}
+	lifetimes := func(want []netip.Prefix, alone bool) (seconds []int) {
+		h.Alone = alone
+		h.Reset()
+		check(t, h.Reconcile(want, netip.Addr{}, false))
+
+		all, err := h.links.AddrList(h.dev, netlink.FAMILY_ALL)
+		check(t, err)
+		for _, a := range all {
+			if slices.ContainsFunc(floats, func(f netip.Prefix) bool { return f.Addr() == addrOf(a) }) {
+				seconds = append(seconds, a.ValidLft)
+			}
+		}
+		return seconds
+	}
+
+	if got := lifetimes(floats, true); len(got) != 2 || slices.Min(got) < 86400 {
+		t.Errorf("alone, the lifetimes are %v", got)
+	}
+	if got := lifetimes(floats, false); len(got) != 2 || slices.Max(got) > 10 {
+		t.Errorf("with a second node, the lifetimes are %v", got)
+	}
+
+	lifetimes(floats, true)
+	if got := lifetimes(nil, true); len(got) > 0 {
+		t.Errorf("addresses that are no longer wanted stay for %v", got)
+	}
+}

@@ -19,6 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/network/link"
 	"github.com/skep-dev/skep/internal/node/network/nft"
 	"github.com/skep-dev/skep/internal/node/network/tcpprobe"
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -55,6 +56,7 @@ type meshState struct {
 	gone    map[netip.Addr]bool // view.rejects
 	tasks   map[netip.Addr]bool // existing tasks that are not lost, serving or not
 	floats  []netip.Prefix      // assigned to this node
+	alone   bool                // the swarm has no other node
 }
 
 // vanished reports whether an address belonged to a task that is lost or does not exist any more.
@@ -75,6 +77,7 @@ func wantedMesh(views map[string]*view, devices map[string]*device, at place) *m
 		w := &meshState{
 			bridge: at.links(v.net.VNI).bridge, addrs: v.inBoth(v.net.NodeAddr), subnets: v.subnets,
 			ports: v.published(), gone: v.rejects, tasks: map[netip.Addr]bool{}, floats: v.net.Floats,
+			alone: !slices.ContainsFunc(v.peers, func(p nodeapi.Peer) bool { return p.NodeAddr != v.net.NodeAddr }),
 		}
 		if !v.publishes() {
 			clear(w.ports)
@@ -104,6 +107,7 @@ func (m *mesh) follow(want *meshState, complete bool) error {
 		return m.remove()
 	}
 	if complete {
+		m.floats.Alone = want.alone
 		m.holdFloats(want.floats)
 	}
 	if err := m.dropForeignAddrs(want.ports); err != nil {
