@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/registry"
 )
 
-// BuildForSwarm is an option of BuildKit's image exporter. It marks the build of a deploy, whose image the node may
+// BuildForSwarm is an option of BuildKit's frontend and image exporter. It marks the build of a deploy, whose image the node may
 // remove when the swarm no longer needs it.
 const BuildForSwarm = "skep.for-swarm"
 

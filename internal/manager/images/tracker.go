@@ -201,10 +201,10 @@ func (t *Tracker) access(v store.View, node, digest string) error {
 	return t.check(v, node, ref)
 }
 
-// check returns an error unless a node has a task for an image, or was told to copy it. A manager may also get any
-// shipped files, since it compares uploads with them.
+// check returns an error unless a node has a task for an image, or was told to copy it. A manager may get any image,
+// since it builds on them, and compares uploads with shipped files.
 func (t *Tracker) check(v store.View, node, ref string) error {
-	if n := v.Node(node); n != nil && n.Manager != nil && cluster.IsFiles(ref) {
+	if n := v.Node(node); n != nil && n.Manager != nil {
 		return nil
 	}
 

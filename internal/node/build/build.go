@@ -54,7 +54,7 @@ type Networks interface {
 	HostGateway() ([]string, error)
 }
 
-// Config configures a Builder. All fields but Log, Keep, MakeRoom and PrivateCgroups must be set.
+// Config configures a Builder. All fields but Log, FetchBase, Keep, MakeRoom and PrivateCgroups must be set.
 type Config struct {
 	// Root is the directory of the build cache and of running builds.
 	Root                                 string
@@ -69,6 +69,8 @@ type Config struct {
 	AppArmor func() (string, error)
 	Images   Images
 	Networks Networks
+	// FetchBase gets a base image of a deploy from another node, if no registry has it.
+	FetchBase func(ctx context.Context, ref string) error
 	// SealedBase returns the images that a sealed stack may build on.
 	SealedBase func(nodeapi.ImageRights) BaseImages
 	// SealedCgroup returns the cgroup of a sealed stack. The error is errdefs.ErrConflict if the node lacks the seal.

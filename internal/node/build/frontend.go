@@ -5,18 +5,43 @@ import (
 	"regexp"
 
 	"github.com/distribution/reference"
+	"github.com/moby/buildkit/client/llb/sourceresolver"
 	dockerfile "github.com/moby/buildkit/frontend/dockerfile/builder"
 	"github.com/moby/buildkit/frontend/dockerfile/version"
 	gateway "github.com/moby/buildkit/frontend/gateway/client"
+	"github.com/moby/buildkit/solver/pb"
+	"github.com/opencontainers/go-digest"
 	"golang.org/x/mod/semver"
+
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // imageFrontend is the frontend that runs another one from an image.
 const imageFrontend = "gateway.v0"
 
 // buildDockerfile is the Dockerfile frontend. Unlike BuildKit's, it downloads no version of itself that it covers.
-func buildDockerfile(ctx context.Context, c gateway.Client) (*gateway.Result, error) {
+func (cfg Config) buildDockerfile(ctx context.Context, c gateway.Client) (*gateway.Result, error) {
+	options := c.BuildOpts().Opts
+	if cfg.FetchBase != nil && options[skepapi.BuildForSwarm] != "" && options["image-resolve-mode"] != pb.AttrImageResolveModeForcePull {
+		c = swarmBases{c, cfg.FetchBase}
+	}
+
 	return dockerfile.Build(ctx, builtInSyntax{c})
+}
+
+// swarmBases lets the build of a deploy use the images of other nodes.
+type swarmBases struct {
+	gateway.Client
+	fetch func(ctx context.Context, ref string) error
+}
+
+// ResolveImageConfig implements gateway.Client.
+func (c swarmBases) ResolveImageConfig(ctx context.Context, ref string, opt sourceresolver.Opt) (string, digest.Digest, []byte, error) {
+	if err := c.fetch(ctx, ref); err != nil {
+		return "", "", nil, err
+	}
+
+	return c.Client.ResolveImageConfig(ctx, ref, opt)
 }
 
 // builtInSyntax takes the request with which the Dockerfile frontend passes a build on to the one that "# syntax" names.

@@ -157,7 +157,7 @@ func newController(ctx context.Context, cfg Config, w *builtWorker, sessions *se
 	c, err := control.NewController(control.Opt{
 		SessionManager: sessions, WorkerController: workers,
 		Frontends: map[string]frontend.Frontend{
-			"dockerfile.v0": forwarder.NewGatewayForwarder(workers.Infos(), buildDockerfile),
+			"dockerfile.v0": forwarder.NewGatewayForwarder(workers.Infos(), cfg.buildDockerfile),
 			imageFrontend:   gatewayFrontend,
 			sealedFrontend:  forwarder.NewGatewayForwarder(workers.Infos(), w.sealed.frontend),
 		},

@@ -37,6 +37,8 @@ import (
 
 // buildOptions are the flags of build, which are those of buildx.
 type buildOptions struct {
+	forSwarm bool // the build is part of a deploy
+
 	file, target, network, iidFile, progress, platform, cgroupParent string
 	tags, args, labels, hosts, secrets, ssh, outputs                 []string
 	cacheFrom, cacheTo, contexts, noCacheOf                          []string
@@ -292,6 +294,9 @@ func (o *buildOptions) attrs(docker command.Cli) (map[string]string, error) {
 	}
 	if o.pull {
 		all["image-resolve-mode"] = "pull"
+	}
+	if o.forSwarm {
+		all[skepapi.BuildForSwarm] = "true"
 	}
 	switch o.network {
 	case "host", "none":

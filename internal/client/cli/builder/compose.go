@@ -27,7 +27,7 @@ func (ForStacks) Build(ctx context.Context, docker command.Cli, b *compose.Build
 		cacheFrom: b.CacheFrom, cacheTo: b.CacheTo, noCacheOf: b.NoCacheStages, noCache: b.NoCache, pull: b.Pull,
 		ulimits: opts.NewUlimitOpt(nil), progress: defaultProgress(), quiet: quiet,
 		outputs: []string{"type=moby," + skepapi.BuildForSwarm + "=true"},
-		node:    node, secretValues: map[string][]byte{},
+		node:    node, forSwarm: true, secretValues: map[string][]byte{},
 	}
 	if b.Excludes != nil {
 		o.excludes = b.Excludes()
