@@ -144,6 +144,14 @@ func (a *API) Counts(serviceID string, from, to time.Time) cluster.RequestCounts
 	return cmp.Or(a.requests.sites[serviceID], &Site{}).Counts(from, to)
 }
 
+// Baseline returns the requests of a service with which those after a deploy are compared; see Site.Baseline.
+func (a *API) Baseline(serviceID string, deploy time.Time) cluster.RequestCounts {
+	a.requests.mu.Lock()
+	defer a.requests.mu.Unlock()
+
+	return cmp.Or(a.requests.sites[serviceID], &Site{}).Baseline(deploy)
+}
+
 // failure says how the requests of a service fail, or returns "". alerted is what an open alert says, which holds for a new
 // leader until it sees a good answer.
 func (r *requests) failure(v store.View, s *cluster.Service, alerted string, now time.Time) string {

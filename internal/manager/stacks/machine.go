@@ -258,7 +258,7 @@ func (s *step) former(x plan.Step) cluster.FormerService {
 	if live == nil && x.TakesNameOf != "" {
 		return cluster.FormerService{
 			New: true, Grade: int(s.gateways.LastGrade(s.v, x.TakesNameOf)),
-			Baseline: s.gateways.Counts(x.TakesNameOf, s.Now.Add(-skepapi.RequestHistory), s.Now),
+			Baseline: s.gateways.Baseline(x.TakesNameOf, s.Now),
 		}
 	}
 	if live == nil {
@@ -267,7 +267,7 @@ func (s *step) former(x plan.Step) cluster.FormerService {
 
 	was := cluster.FormerService{
 		Image: cluster.ImageName(live.Spec), RegistryAuth: live.RegistryAuth, Volumes: writtenVolumes(live.Spec),
-		Baseline: s.gateways.Counts(live.ID, s.Now.Add(-skepapi.RequestHistory), s.Now), Grade: int(gateways.Missing),
+		Baseline: s.gateways.Baseline(live.ID, s.Now), Grade: int(gateways.Missing),
 	}
 
 	switch {

@@ -16,6 +16,7 @@ import (
 // Gateways is what revisions need to know of sites. *gateways.API implements it.
 type Gateways interface {
 	Counts(serviceID string, from, to time.Time) cluster.RequestCounts
+	Baseline(serviceID string, deploy time.Time) cluster.RequestCounts
 	CheckSite(ctx context.Context, serviceID string) (gateways.Answer, error)
 	LastGrade(v store.View, serviceID string) gateways.Grade
 }

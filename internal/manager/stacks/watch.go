@@ -56,7 +56,7 @@ func (s *step) beginWatch() {
 
 		// The requests of a site also show what a change of its database has done.
 		if !changed {
-			before.Baseline = s.gateways.Counts(service.ID, r.Began().Add(-skepapi.RequestHistory), r.Began())
+			before.Baseline = s.gateways.Baseline(service.ID, r.Began())
 		}
 		if length > 0 || changed && service.Updating() {
 			order.Watched[name] = cluster.WatchedService{Version: slot.VersionOf(service.Spec), Baseline: before.Baseline}

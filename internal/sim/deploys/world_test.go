@@ -190,6 +190,11 @@ func (w *world) CheckSite(_ context.Context, serviceID string) (gateways.Answer,
 	return answer, nil
 }
 
+// Baseline implements stacks.Gateways.
+func (w *world) Baseline(serviceID string, deploy time.Time) cluster.RequestCounts {
+	return w.Counts(serviceID, deploy.Add(-skepapi.RequestHistory), deploy)
+}
+
 // LastGrade implements stacks.Gateways.
 func (*world) LastGrade(store.View, string) gateways.Grade { return gateways.Works }
 
