@@ -70,7 +70,7 @@ runtime: ## Build the runtime parts that are embedded: shim, runc, restic, whoam
 	@scripts/build.sh runtime
 
 .PHONY: demo
-demo: ## Build skep, start five hosts here, and take a site through an update and a power cut, as root
+demo: ## Build skep, start five hosts here, and take a site and its database through a broken commit and a power cut, as root
 	@SKEP_MACHINES=$(FLEET) scripts/demo.sh
 
 .PHONY: demo-down

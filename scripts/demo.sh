@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds skep and starts a swarm of three managers and two workers on this one machine. It then deploys the project in
-# scripts/demo, and counts the requests that fail during an update and a power cut. $SKEP_MACHINES names the fleet.
+# Builds skep and starts a swarm of three managers and two workers on this one machine. The swarm follows a repository with
+# the project in scripts/demo through a good commit, a broken one and a power cut. $SKEP_MACHINES names the fleet.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 skep=$PWD/bin/skep
@@ -18,7 +18,7 @@ fi
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
 
-say() { printf '\n\033[1mStep %d of 6: %s\033[0m\n' $((++step)) "$*"; }
+say() { printf '\n\033[1mStep %d of 7: %s\033[0m\n' $((++step)) "$*"; }
 on() { local m=$1; shift; DOCKER_HOST=unix://$SKEP_MACHINES/$m/skep.sock "$skep" "$@"; }
 # show prints a command, and runs it on manager1.
 show() { echo "\$ skep $*"; on manager1 "$@"; }
@@ -36,22 +36,35 @@ await() {
 # visited runs a command while visitors request the site at all hosts, and prints how many requests failed.
 visited() { { { sleep 1; "$@" >&3; sleep 1; } | "$tmp/visitors" "$tmp/ca.pem" https://shop.test/ "${addresses[@]}"; } 3>&1; }
 
-tasks() { on manager1 service ps shop_web --filter desired-state=running --format "$1"; }
-# replaced succeeds if the swarm knows that a host is down, and five tasks run on the others.
+tasks() { on manager1 service ps "$1" --filter desired-state=running --format "$2"; }
+sql() { on manager1 exec shop_db.1 psql -h db -qAtc "$1"; }
+# push commits a change of the Compose file. The swarm would find it within a minute; `stack redeploy` looks at once.
+push() {
+	sed -i "$2" "$repository/compose.yaml"
+	git -C "$repository" add .
+	git -C "$repository" -c user.name=demo -c user.email=demo@shop.test -c commit.gpgsign=false commit -qm "$1"
+	echo "\$ git commit -am '$1'"
+}
+# deploy_broken succeeds if the swarm rejects the newest commit.
+deploy_broken() { ! show stack redeploy shop; }
+# synced succeeds if the standby of the database is newer than a time in UTC.
+synced() { [[ $(on manager1 status --format json | grep -oP '"Standby": *"\w+",\s*"At": *"\K[^"]+' -z | tr -d '\0') > $1 ]]; }
+# replaced succeeds if the swarm knows that a host is down, and five tasks of the site run on the others.
 replaced() {
 	[ "$(on manager1 node inspect --format '{{.Status.State}}' "$1")" = down ] &&
-		[ "$(tasks '{{.Node}} {{.CurrentState}}' | grep -v "^$1 " | grep -c ' Running')" = 5 ]
+		[ "$(tasks shop_web '{{.Node}} {{.CurrentState}}' | grep -v "^$1 " | grep -c ' Running')" = 5 ]
 }
 power_cut() {
 	echo "\$ skep machine kill $1"
 	quiet "$skep" machine kill "$1"
 	await replaced "$1"
-	tasks 'table {{.Name}}\t{{.Node}}\t{{.CurrentState}}'
+	tasks shop_web 'table {{.Name}}\t{{.Node}}\t{{.CurrentState}}'
 }
 
-say "Build skep, which takes about 8 minutes on a new machine with two cores"
+say "Build skep and an image of PostgreSQL, which takes about 9 minutes on a new machine with two cores"
 make --no-print-directory build
 go build -o "$tmp/visitors" ./scripts/demo/visitors
+images/build.sh postgres
 
 say "Create five hosts, and join them into a swarm"
 quiet "$skep" machine create "${hosts[@]}"
@@ -64,24 +77,44 @@ for m in "${hosts[@]}"; do
 done
 on manager1 node ls --format 'table {{.Hostname}}\t{{.Status}}\t{{.ManagerStatus}}'
 
-say "Deploy scripts/demo/compose.yaml behind the gateway, with HTTPS from the swarm's own CA"
-cd scripts/demo
+say "Deploy a site and its database from git, with HTTPS from the swarm's own CA"
+quiet on manager1 load -i "${SKEP_CACHE:-.cache}/images/postgres.tar"
+repository=$SKEP_MACHINES/manager1/shop
+git init -q -b main "$repository"
+cp scripts/demo/compose.yaml "$repository"
+push "Open the shop" ''
+"$skep" machine exec manager1 git daemon --detach --export-all --base-path="${repository%/*}" "$repository/.git"
 echo "\$ skep gateway enable --no-acme"
 quiet on manager1 gateway enable --no-acme
-show stack deploy shop
+show stack follow --pushers-are-admins shop "git://${leader%:*}/shop/.git"
 await on manager1 gateway ca
 on manager1 gateway ca >"$tmp/ca.pem"
+await sql 'create table orders as select generate_series(1, 1000) as id'
+written=$(date -u +%FT%T -d '+1 second')
+echo "The database has $(sql 'select count(*) from orders') orders."
 
-say "Update it, while visitors request https://shop.test at all five hosts"
-export RELEASE=2
-visited show stack deploy shop
+say "Deploy a commit, while visitors request https://shop.test at all five hosts"
+push "Release 2" 's/RELEASE: "1"/RELEASE: "2"/'
+visited show stack redeploy shop
 
-say "Cut the power of a host with a task. Its visitors try the next address, as browsers do"
-lost=$(tasks '{{.Node}}' | grep -v manager1 | sort | tail -1)
+say "Deploy a broken commit, whose server listens where no visitor can reach it"
+push "Listen on localhost" 's/":80"/"127.0.0.1:80"/'
+visited deploy_broken
+show stack history shop
+
+say "Cut the power of the database's host. Visitors try the next address, as browsers do"
+echo "Waiting for the standby, to which the database is copied each minute"
+await synced "$written"
+lost=$(tasks shop_db '{{.Node}}')
 visited power_cut "$lost"
-
-say "Ask what is wrong"
 show status || true # its exit code reports the lost host
+
+say "Bring the database back from its standby"
+show node recover --yes "$lost"
+await sql 'select 1'
+orders=$(sql 'select count(*) from orders')
+echo "The database runs on $(tasks shop_db '{{.Node}}'), and has $orders orders."
+[ "$orders" = 1000 ]
 
 cat <<TEXT
 
