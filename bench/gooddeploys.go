@@ -132,7 +132,7 @@ func (g *goodRun) update(ctx context.Context, stack string, version int) error {
 	if err := g.hosts[0].call(ctx, "GET", "/skep/stacks/"+stack+"/revisions", nil, &h); err != nil {
 		return err
 	}
-	if h.Revisions.Newest().Cause == cluster.ByUndo {
+	if h.Revisions.Newest().Cause == cluster.ByAutoRollback {
 		g.undone.Add(1)
 	}
 

@@ -35,7 +35,7 @@ func (all Seals) MarkChanged(old, r ClientRights) (ClientRights, error) {
 	widens := len(r.Labels) > 0 || slices.ContainsFunc(r.Stacks, isNewAndOpen)
 	if r.Confined && widens {
 		if at := slices.IndexFunc(r.Stacks, isLost); at >= 0 {
-			return old, errs.Conflictf("the access is confined to sealed stacks, and %s has no seal: add --stack-rm %[1]s, "+
+			return old, errs.Conflictf("the access is limited to sealed stacks, and %s has no seal: add --stack-rm %[1]s, "+
 				"or --unconfine to allow that stack without a seal", r.Stacks[at])
 		}
 		r.Confined = false

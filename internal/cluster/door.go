@@ -55,7 +55,7 @@ func (d Door) validate() error {
 	onlyDigitsAndDots := strings.Trim(d.Address, "0123456789.") == ""
 	switch {
 	case d.Port == 0 || (d.Service == "") == (d.Address == ""):
-		return errs.Invalidf("invalid door %.255q: it needs a port, and either a service or an address", d)
+		return errs.Invalidf("invalid connection %.255q: it needs a port, and either a service or an address", d)
 	case d.Service != "": // the other cases check Address
 	case isIP && (!addr.IsGlobalUnicast() || !isCanonical):
 		return errs.Invalidf("invalid address %.255q: write the address of one machine, such as 10.0.5.7:5432", d)

@@ -40,7 +40,7 @@ func (h History) Live() *Revision {
 
 // Current returns the revision that the leader carries out or watches. A stack has at most one.
 func (h History) Current() *Revision {
-	return h.Find(func(r *Revision) bool { return r.Phase.UnderWay() || r.Phase == Watching })
+	return h.Find(func(r *Revision) bool { return r.Phase.UnderWay() || r.Phase == Monitoring })
 }
 
 // Commits returns the revisions that were made from commits.
@@ -59,13 +59,13 @@ func (h History) Trouble() *Revision {
 		}
 
 		switch {
-		case r.Cause == ByUndo, r.Phase != Failed && (r.Cause == ByRestart || h.repeatsUndo(r)):
+		case r.Cause == ByAutoRollback, r.Phase != Failed && (r.Cause == ByRestart || h.repeatsUndo(r)):
 			return false
 		case r.FailedWith(FailedCancelled):
-			return r.Applied && (r.UndoneBy == 0 || r.Migrates)
+			return r.Applied && (r.RolledBackBy == 0 || r.Migrates)
 		}
 
-		return r.Phase == Held || r.Phase == Failed || r.Phase.Serves()
+		return r.Phase == Blocked || r.Phase == Failed || r.Phase.Serves()
 	})
 
 	repaired := r.Cause == ByRestart && h.Live().Number > r.Number
@@ -79,7 +79,7 @@ func (h History) Trouble() *Revision {
 // repeatsUndo reports whether a revision is a rollback to what the undo before it has returned to.
 func (h History) repeatsUndo(r *Revision) bool {
 	undo := h.Get(r.Number - 1)
-	return r.Cause == ByRollback && len(r.Restores) == 0 && undo.Cause == ByUndo && undo.Phase.Serves() && undo.ConfigID == r.ConfigID
+	return r.Cause == ByRollback && len(r.Restores) == 0 && undo.Cause == ByAutoRollback && undo.Phase.Serves() && undo.ConfigID == r.ConfigID
 }
 
 // Reverted reports whether a later rollback has restored the data to a time before a revision, so that the data may
@@ -94,8 +94,8 @@ func (h History) Reverted(r *Revision) bool {
 // that is held only for missing variables counts as on its way. It returns "" if there is none.
 func (h History) WantedCommit() string {
 	newest := h.Find(func(r *Revision) bool { return r.Commit.ID != "" && !r.FailedWith(FailedCancelled) })
-	lacksValues := newest.Phase == Held && !slices.ContainsFunc(newest.Held, func(risk Risk) bool { return !risk.OfVariable() })
-	if lacksValues || newest.Phase != Held && !newest.Phase.Ended() {
+	lacksValues := newest.Phase == Blocked && !slices.ContainsFunc(newest.Blocked, func(risk Risk) bool { return !risk.OfVariable() })
+	if lacksValues || newest.Phase != Blocked && !newest.Phase.Ended() {
 		return newest.Commit.ID
 	}
 

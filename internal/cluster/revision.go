@@ -16,8 +16,8 @@ type Revision struct {
 	Cause Cause
 	// Who is the client that has asked for it. It is empty for a push and for an undo.
 	Who string `json:",omitempty"`
-	// BackTo is the revision to which a rollback or an undo returns, and Undoes the one whose failure has caused an undo.
-	BackTo, Undoes int `json:",omitempty"`
+	// BackTo is the revision to which a rollback or an undo returns, and RollsBack the one whose failure has caused an undo.
+	BackTo, RollsBack int `json:",omitempty"`
 	// Commit is the commit of the followed repository that should run.
 	Commit Commit `json:",omitzero"`
 	// Promotes is the revision of another stack that it runs, and PromotedTo has the last of those that run this one.
@@ -44,11 +44,11 @@ type Revision struct {
 	// Waits says what it waits for. It is empty if that is nothing, or only the start of tasks.
 	Waits   string   `json:",omitempty"`
 	Failure *Failure `json:",omitempty"`
-	// UndoneBy is the number of its undo, or 0.
-	UndoneBy int `json:",omitempty"`
+	// RolledBackBy is the number of its undo, or 0.
+	RolledBackBy int `json:",omitempty"`
 
-	// Held has the risks for which it is or was held, and Accepted those that a user has accepted.
-	Held, Accepted []Risk `json:",omitempty"`
+	// Blocked has the risks for which it is or was held, and Accepted those that a user has accepted.
+	Blocked, Accepted []Risk `json:",omitempty"`
 
 	// Migrates means that it runs a hook or a job, or changes the image of a database.
 	Migrates bool `json:",omitempty"`
@@ -86,14 +86,14 @@ type Cause string
 
 // The causes.
 const (
-	ByHand      Cause = "hand"
-	ByCommit    Cause = "commit"
-	ByValues    Cause = "values"
-	ByRestart   Cause = "restart"
-	ByRollback  Cause = "rollback"
-	ByPromotion Cause = "promotion"
-	ByCopy      Cause = "copy" // makes a closed copy; the copy into an existing stack is a restart
-	ByUndo      Cause = "undo" // the leader's rollback of a revision that has failed
+	ByHand         Cause = "hand"
+	ByCommit       Cause = "commit"
+	ByValues       Cause = "values"
+	ByRestart      Cause = "restart"
+	ByRollback     Cause = "rollback"
+	ByPromotion    Cause = "promotion"
+	ByCopy         Cause = "copy"          // makes an isolated copy; the copy into an existing stack is a restart
+	ByAutoRollback Cause = "auto-rollback" // the leader's rollback of a revision that has failed
 )
 
 // Root is the Who of a client of the daemon's own socket.
@@ -115,7 +115,7 @@ type Phase string
 const (
 	Queued     Phase = "queued"
 	Building   Phase = "building"
-	Held       Phase = "held"
+	Blocked    Phase = "blocked"
 	Waiting    Phase = "waiting" // for a migration of an earlier revision
 	BackingUp  Phase = "backing-up"
 	Preparing  Phase = "preparing" // the data that it copies; see DataCopy.Via
@@ -124,7 +124,7 @@ const (
 	Migrating  Phase = "migrating"
 	Starting   Phase = "starting"
 	Checking   Phase = "checking"
-	Watching   Phase = "watching" // it serves, and may yet be undone
+	Monitoring Phase = "monitoring" // it serves, and may yet be undone
 	Served     Phase = "served"
 	Failed     Phase = "failed"
 	Superseded Phase = "superseded" // a newer revision has arrived before it served
@@ -134,14 +134,14 @@ const (
 func (p Phase) Ended() bool { return p == Served || p == Failed || p == Superseded }
 
 // Serves reports whether a revision in this phase has passed its checks, and has not failed since.
-func (p Phase) Serves() bool { return p == Watching || p == Served }
+func (p Phase) Serves() bool { return p == Monitoring || p == Served }
 
 // Unbuilt reports whether a revision in this phase is a commit whose job has yet to submit it.
 func (p Phase) Unbuilt() bool { return p == Queued || p == Building }
 
 // UnderWay reports whether the leader is carrying out a revision in this phase, which does not serve yet.
 func (p Phase) UnderWay() bool {
-	return p != "" && !p.Unbuilt() && p != Held && !p.Serves() && !p.Ended()
+	return p != "" && !p.Unbuilt() && p != Blocked && !p.Serves() && !p.Ended()
 }
 
 // PhaseStep is the start of a phase.
@@ -181,7 +181,7 @@ const (
 	FailedStart       FailureCode = "start"
 	FailedCheck       FailureCode = "check"
 	FailedTimeout     FailureCode = "timeout"
-	FailedWatch       FailureCode = "watch"
+	FailedRegression  FailureCode = "regression"
 )
 
 // StayReason says why a failed revision was not undone.
@@ -324,7 +324,7 @@ func (r *Revision) Started() time.Time { return cmp.Or(r.Entered(Waiting), r.Beg
 // returns the zero time.
 func (r *Revision) Settled() time.Time {
 	if r.Phase.Serves() {
-		return cmp.Or(r.Entered(Watching), r.Entered(Served))
+		return cmp.Or(r.Entered(Monitoring), r.Entered(Served))
 	}
 	if r.Phase.Ended() {
 		return r.Entered(r.Phase)
@@ -334,7 +334,7 @@ func (r *Revision) Settled() time.Time {
 }
 
 // HasServed reports whether the revision has passed its checks, whatever its watch has found.
-func (r *Revision) HasServed() bool { return r.Phase.Serves() || !r.Entered(Watching).IsZero() }
+func (r *Revision) HasServed() bool { return r.Phase.Serves() || !r.Entered(Monitoring).IsZero() }
 
 // MigrationBegan reports whether the revision may have changed data. One from before 1.4 does not say which writes migrate.
 func (r *Revision) MigrationBegan() bool {

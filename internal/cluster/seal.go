@@ -77,7 +77,7 @@ func (s *Seal) Validate(stack string) error {
 	case !sealedName.MatchString(stack):
 		return errs.Invalidf("the stack %.255q cannot be sealed: its name must have at most 40 lower-case letters, digits and hyphens", stack)
 	case s.ClosedCopy && len(s.HostNames)+len(s.Ports)+len(s.Addresses)+len(s.Doors) > 0:
-		return errs.Invalidf("the stack %s is a closed copy, which can have no host names, ports, addresses or doors", stack)
+		return errs.Invalidf("the stack %s is an isolated copy, which can have no host names, ports, addresses or allowed connections", stack)
 	case s.Memory < minSealMemory:
 		return errs.Invalidf("a sealed stack needs at least %d MiB of memory", minSealMemory>>20)
 	case s.NanoCPUs < minSealCPUs:

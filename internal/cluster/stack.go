@@ -47,7 +47,7 @@ type Stack struct {
 	// At most one of Follow and Preview is set.
 	Follow  *StackFollow  `json:",omitempty"`
 	Preview *StackPreview `json:",omitempty"`
-	// Temporary is nil unless the stack is a closed copy that no user has asked for by its name.
+	// Temporary is nil unless the stack is an isolated copy that no user has asked for by its name.
 	Temporary    *TemporaryCopy `json:",omitempty"`
 	RestoreCheck RestoreCheck   `json:",omitzero"`
 	// Head is the commit that the stack's branch had at the last poll. If it is empty, the next poll treats the branch's

@@ -42,7 +42,7 @@ type RevisionRef struct {
 	Number int
 }
 
-// TemporaryCopy marks a closed copy that the leader has made, and removes when it has served its purpose.
+// TemporaryCopy marks an isolated copy that the leader has made, and removes when it has served its purpose.
 type TemporaryCopy struct {
 	// For is the stack whose revision waits for its data or, with Check, whose backups it checks.
 	For   string
@@ -55,7 +55,7 @@ func TemporaryName(stack, purpose, seed string) string {
 	return fmt.Sprintf("%s-%s-%.2x", previewSlug(stack), purpose, sha256.Sum256([]byte(stack+"\x00"+seed)))
 }
 
-// RestoreCheck says whether the backups of a stack have started in a closed copy.
+// RestoreCheck says whether the backups of a stack have started in an isolated copy.
 type RestoreCheck struct {
 	// Asked means that a user waits for the next attempt.
 	Asked bool `json:",omitempty"`
@@ -78,8 +78,8 @@ func (c RestoreCheck) ShownTo(rights *ClientRights) RestoreCheck {
 	return c
 }
 
-// IsClosed reports whether the stack is a closed copy. s may be nil.
+// IsClosed reports whether the stack is an isolated copy. s may be nil.
 func (s *Stack) IsClosed() bool { return s != nil && s.Seal != nil && s.Seal.ClosedCopy }
 
-// IsDisposable reports whether the stack is a preview or a closed copy. These get no backups, standbys or alerts. s may be nil.
+// IsDisposable reports whether the stack is a preview or an isolated copy. These get no backups, standbys or alerts. s may be nil.
 func (s *Stack) IsDisposable() bool { return s != nil && s.Preview != nil || s.IsClosed() }

@@ -36,7 +36,7 @@ type Task struct {
 	// Rejected is the reason why managers stop a task that does not fit its node any more. See
 	// StatusToRecord.
 	Rejected string
-	// Unchecked means that the task gets no connections until it has passed the site check. CheckFailure says how it has
+	// Unchecked means that the task gets no connections until it has passed the readiness check. CheckFailure says how it has
 	// failed that for too long, and is empty before.
 	Unchecked    bool   `json:",omitempty"`
 	CheckFailure string `json:",omitempty"`
@@ -124,7 +124,7 @@ func (s Status) Outcome() State {
 	return s.State
 }
 
-// Serves reports whether load balancers may use the task: it runs, is healthy and does not await the site check.
+// Serves reports whether load balancers may use the task: it runs, is healthy and does not await the readiness check.
 func (t *Task) Serves() bool { return t.Status.Serving && !t.Unchecked }
 
 // Seen returns the task with its terminal state even if volumes are still mounted. In that case the result is a copy,

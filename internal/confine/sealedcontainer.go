@@ -41,7 +41,7 @@ func (s Sealing) CheckContainer(spec *swarm.TaskSpec, req *container.CreateReque
 	for _, n := range networks {
 		door := n.Driver == "overlay" && slices.Contains(s.Seals[s.Stack].DoorNetworks(), n.ID)
 		for _, key := range slices.Sorted(maps.Keys(hc.Sysctls)) { // it could answer for the addresses of the other stack
-			found.add(door && strings.Contains(key, "proxy_arp"), "the sysctl %s and a door to a service", key)
+			found.add(door && strings.Contains(key, "proxy_arp"), "the sysctl %s and an allowed connection to a service", key)
 		}
 		shared := n.Ingress || n.ID == network.NetworkNone || door
 		found.add(!shared && (s.Seals.OwnerOf(n.Name) != s.Stack || s.Stack != "" && n.Driver != "overlay"), "the network %s", n.Name)

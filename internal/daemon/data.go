@@ -60,14 +60,14 @@ func newDataServer(c *Config, r *components, log *slog.Logger) *dataserver.Serve
 	return server
 }
 
-// caches is the builder, whose prune also removes still copies. It is the only request of `system prune` for caches, also
+// caches is the builder, whose prune also removes snapshots. It is the only request of `system prune` for caches, also
 // with the docker command. `skep builder prune` adds a filter to spare them.
 type caches struct {
 	*build.Builder
 	stills *still.Copies
 }
 
-// Prune prunes the build cache and, unless opts has a filter or a limit, the still copies that no backup is using.
+// Prune prunes the build cache and, unless opts has a filter or a limit, the snapshots that no backup is using.
 func (c caches) Prune(ctx context.Context, opts build.PruneOptions) (apibuild.CachePruneReport, error) {
 	report, err := c.Builder.Prune(ctx, opts)
 	if err != nil || !reflect.DeepEqual(opts, build.PruneOptions{All: opts.All}) {
@@ -77,7 +77,7 @@ func (c caches) Prune(ctx context.Context, opts build.PruneOptions) (apibuild.Ca
 		if dropped, err := c.stills.Drop(item.Name); err != nil {
 			return report, err
 		} else if dropped {
-			report.CachesDeleted = append(report.CachesDeleted, "still copy of volume "+item.Name)
+			report.CachesDeleted = append(report.CachesDeleted, "snapshot of volume "+item.Name)
 			report.SpaceReclaimed += uint64(item.Space)
 		}
 	}

@@ -72,7 +72,7 @@ type Plan struct {
 	// Kept says which databases are moved into volumes.
 	Kept []string `json:",omitempty"`
 	// From is the live revision of Submission.From. Copied says which volumes get which data, and Closed that the stack is
-	// created as a closed copy.
+	// created as an isolated copy.
 	From   cluster.RevisionRef `json:",omitzero"`
 	Copied []string            `json:",omitempty"`
 	Closed bool                `json:",omitempty"`
@@ -188,7 +188,7 @@ type StackStatus struct {
 	Newest         cluster.Revision
 	Live, LastGood int       `json:",omitempty"`
 	Expires        time.Time `json:",omitzero"`
-	// Closed means that the stack is a closed copy, and Temporary that the leader has made it and will remove it.
+	// Closed means that the stack is an isolated copy, and Temporary that the leader has made it and will remove it.
 	Closed, Temporary bool                 `json:",omitempty"`
 	RestoreCheck      cluster.RestoreCheck `json:",omitzero"`
 	// Maintenance is nil unless the stack is in maintenance.

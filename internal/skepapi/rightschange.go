@@ -128,7 +128,7 @@ func (c RightsChange) Apply(old cluster.ClientRights, seals cluster.Seals) (clus
 		return old, err
 	}
 	if c.Unconfine && r.Confined {
-		return old, errs.Conflictf("--unconfine: a client of sealed stacks is always confined. Run 'skep stack unseal %s' first", r.Stacks[0])
+		return old, errs.Conflictf("--unconfine: a client of sealed stacks always needs their seals. Run 'skep stack unseal %s' first", r.Stacks[0])
 	}
 
 	return r, r.Validate()

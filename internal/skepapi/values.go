@@ -72,7 +72,7 @@ type PendingReason string
 // The reasons. A revision with the cause ByValues applies the first two.
 const (
 	NotApplied  PendingReason = "not-applied"
-	Undone      PendingReason = "undone"       // the revision with it has failed
+	Undone      PendingReason = "rolled-back"  // the revision with it has failed
 	NeedsDeploy PendingReason = "needs-deploy" // it takes effect when the files are read, or in a build
 	Unused      PendingReason = "unused"       // the files of the live revision do not refer to it
 )
@@ -80,7 +80,7 @@ const (
 // Describe returns the state of a value for users.
 func (r PendingReason) Describe() string {
 	return map[PendingReason]string{
-		NotApplied: "pending", Undone: "pending (was undone)", NeedsDeploy: "pending (needs a deploy)", Unused: "not used",
+		NotApplied: "pending", Undone: "pending (was rolled back)", NeedsDeploy: "pending (needs a deploy)", Unused: "not used",
 	}[r]
 }
 

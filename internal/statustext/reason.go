@@ -22,7 +22,7 @@ const (
 	HookRuns         // the command before or after the update has not ended
 	HookUnplaced     // no node can run that command
 	HookFailed       // that command has failed; the update may have been rolled back since
-	CheckFailed      // a new task has failed the site check; the update may have been rolled back since
+	CheckFailed      // a new task has failed the readiness check; the update may have been rolled back since
 	AwaitsAllocation // the ports or addresses cannot be assigned
 	AwaitsMove       // the data is moving to a node that meets the new constraints
 	MoveFailed       // the data cannot move there

@@ -38,8 +38,8 @@ const SlowStart = "has not passed its health check"
 // HostWentDown begins the error of a container that a power cut or a crash of its host has ended.
 const HostWentDown = "the host went down while the container was running"
 
-// AwaitsCheck is the message of a task that gets no connections until it has passed the site check.
-const AwaitsCheck = "awaits the site check"
+// AwaitsCheck is the message of a task that gets no connections until it has passed the readiness check.
+const AwaitsCheck = "awaits the readiness check"
 
-// FailedCheck precedes how a task has failed the site check, in its error and in the message of its update.
-const FailedCheck = "it has failed the site check: "
+// FailedCheck precedes how a task has failed the readiness check, in its error and in the message of its update.
+const FailedCheck = "it has failed the readiness check: "

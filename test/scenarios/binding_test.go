@@ -192,7 +192,7 @@ func TestABadValueMeetsNoVisitorAndStaysPending(t *testing.T) {
 		s.Refused(2, "the former values of PASSWORD, STATUS still run", "m1", "stack set shop STATUS=500 PASSWORD=second --apply")
 		s.wantEnv("web", "DSN=postgres://app:first-password@db/app VERSION=v1")
 		s.wantEnv("worker", "LOCAL=dev OWN=file PASSWORD=first-password")
-		s.wantState("STATUS", "pending (was undone)")
+		s.wantState("STATUS", "pending (was rolled back)")
 
 		traffic.Stop().WantNoFailure(s.t, "during the change")
 

@@ -16,12 +16,12 @@ func TestACommitWithRisksIsHeldUntilItIsAccepted(t *testing.T) {
 		s.follow(release{version: 1})
 		s.push(strings.NewReplacer("${LOG:-info}", "$KEY", `skep.backup: "@yearly"`, "").Replace(renamed(release{version: 2})))
 		s.runs(1, 1)
-		contains(s.t, s.Do("m1", "stack history shop"), "(held)", "takes the place of shop_data", "KEY is not set", "its schedule of backups ends")
+		contains(s.t, s.Do("m1", "stack history shop"), "(blocked)", "takes the place of shop_data", "KEY is not set", "its schedule of backups ends")
 		contains(s.t, s.Try("m1", "status").Out, "skep stack accept shop")
 		s.Do("m1", "stack restart shop web")
 		contains(s.t, s.Try("m1", "status").Out, "skep stack accept shop")
 		s.Do("m1", "stack redeploy --current shop") // values still reach the commit that runs
-		s.Refused(2, "is held", "m1", "stack redeploy shop")
+		s.Refused(2, "is blocked", "m1", "stack redeploy shop")
 		s.Says("Stack shop serves", "m1", "stack accept shop")
 		s.runs(2, 1, 2)
 		s.Refused(1, "nothing to accept", "m1", "stack accept shop")
@@ -120,7 +120,7 @@ func TestARollbackOfACommitYieldsToTheNextDeploy(t *testing.T) {
 		s.push(release{version: 4, seconds: 30}.String())
 		s.await(func(_, run *cluster.Revision) bool { return run.Phase.UnderWay() })
 		s.Refused(2, "exit (3)", "m1", s.deploy(release{version: 5, broken: true}))
-		if st, run := s.settle(); st.Undoes <= run.Number || run.Phase != cluster.Superseded || run.UndoneBy != 0 {
+		if st, run := s.settle(); st.RollsBack <= run.Number || run.Phase != cluster.Superseded || run.RolledBackBy != 0 {
 			s.t.Errorf("the deploy by hand %+v counts for the run %+v", st, run)
 		}
 	})

@@ -25,7 +25,7 @@ func TestUnsealingFreesNoSocket(t *testing.T) {
 		for _, line := range []string{deploy, "service ls", "image ls", "service logs wiki_web"} {
 			older.Denied(hasNoSeal, line)
 		}
-		f.Says("stack wiki (confined)", "m1", "access ls")
+		f.Says("stack wiki (sealed only)", "m1", "access ls")
 
 		f.Do("m1", "stack seal wiki")
 		older.Do("service logs wiki_web")
@@ -48,7 +48,7 @@ func TestUnsealingFreesNoGrant(t *testing.T) {
 		f.Do("m1", deployLocal+f.File(sleeper)+" wiki")
 		b := browser.Dashboard(f, "m1", "both", "--role logs --stack wiki --stack shop")
 		f.Do("m1", "stack seal wiki")
-		f.Says("stack wiki, stack shop (confined)", "m1", "access ls")
+		f.Says("stack wiki, stack shop (sealed only)", "m1", "access ls")
 		f.Do("m1", "access create --no-context --role operate --stack wiki --stack shop ci")
 		b.Open("/ui/services")
 		b.Sees("wiki_web", "shop_web")
@@ -117,7 +117,7 @@ func TestAPurgeFreesNoClient(t *testing.T) {
 		f.Do("m1", "stack rm --purge --yes --detach=false wiki")
 		f.Prints("m1", "stack seal", "No stack is sealed")
 		colleague.Denied(hasNoSeal, "service ls")
-		if list := f.Do("m1", "access ls"); strings.Count(list, "stack wiki (confined)") != 2 {
+		if list := f.Do("m1", "access ls"); strings.Count(list, "stack wiki (sealed only)") != 2 {
 			t.Errorf("the grant and the socket are not both confined:\n%s", list)
 		}
 	})

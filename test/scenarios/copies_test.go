@@ -29,8 +29,8 @@ func TestAClosedCopyHasTheDataAndNoWayInOrOut(t *testing.T) {
 		m.OutputIs("true", "m1", "network inspect -f {{.Internal}} trial_default")
 		m.OutputIs("[]", "m1", "service inspect -f {{.Endpoint.Ports}} trial_admin")
 		m.Says("paused", "m1", "job ls")
-		m.Refused(1, "closed copy", "m1", "stack seal trial --host-name trial.test")
-		m.Refused(1, "closed copy", "m1", "stack unseal trial")
+		m.Refused(1, "isolated copy", "m1", "stack seal trial --host-name trial.test")
+		m.Refused(1, "isolated copy", "m1", "stack unseal trial")
 		m.Refused(1, "must be internal", "m1", "network create -d overlay --label com.docker.stack.namespace=trial trial_out")
 		m.Refused(1, "runs no schedules or backups", "m1", "service update -d --backup @daily trial_db")
 

@@ -153,14 +153,14 @@ func TestTheDashboardDecidesAboutAHeldDeploy(t *testing.T) {
 
 		hold()
 		b.Open(releases)
-		b.Row("Revision 2", "held", risk).Change("Cancel", "skep stack cancel shop", "Cancel the deploy")
+		b.Row("Revision 2", "blocked", risk).Change("Cancel", "skep stack cancel shop", "Cancel the deploy")
 		b.Open(releases)
 		b.Row("Revision 2", "cancelled")
 
 		hold()
 		s.Skep("machine", "start", "w1")
 		b.Open(releases)
-		b.Row("Revision 3", "held").Change("Accept", risk, "Accept and deploy")
+		b.Row("Revision 3", "blocked").Change("Accept", risk, "Accept and deploy")
 		s.runs(2, 1, 2)
 		b.Open(releases)
 		b.Row("Revision 3", "live", "migration without a backup")

@@ -18,7 +18,7 @@ const valuesTab = "/ui/stacks/shop/values"
 func awaitLive(b *browser.Browser, number string) {
 	b.Open("/ui/stacks/shop/releases")
 	b.Until("revision "+number+" is live", func() bool {
-		return b.Has("served live Revision "+number+" ") || b.Has("watching live Revision "+number+" ")
+		return b.Has("served live Revision "+number+" ") || b.Has("monitoring live Revision "+number+" ")
 	})
 }
 
@@ -53,7 +53,7 @@ func TestTheDashboardAppliesValuesWithoutTheFolder(t *testing.T) {
 		b.Row("STATUS pending")
 		b.Change("Apply the pending values", "skep stack set shop --apply", "Apply")
 		b.Open(valuesTab)
-		b.Row("STATUS pending (was undone)")
+		b.Row("STATUS pending (was rolled back)")
 
 		b.Fill("Remove PASSWORD", "yes", "Apply the change now", "")
 		b.Change(preview, "remove variable PASSWORD", "Save")

@@ -22,7 +22,7 @@ func TestTheAdviceForAnotherStacksNetworkWorksInASeal(t *testing.T) {
 		f.Says("Replacing the tasks of shop_web", "m1", "stack seal shop --service bank_db:5432 --address [fd00::7]:25")
 		f.Says("bank_db:5432 [fd00::7]:25", "m1", "stack seal")
 		f.Do("m1", "stack rm --detach=false bank")
-		f.Prints("m1", "stack seal", "the door to bank_db:5432 is closed")
+		f.Prints("m1", "stack seal", "the allowed connection to bank_db:5432 is closed")
 		f.Running("m1", "shop_web", 1)
 	})
 }
@@ -48,10 +48,10 @@ func TestAClosingDoorIsAnnouncedAndShown(t *testing.T) {
 		f.Do("m1", "stack seal shop --image busybox --service bank_web:5432 --address 10.0.5.7:25 --address 10.0.6.0/24")
 		f.Do("m1", deployLocal+f.File(sleeper)+" shop")
 		b.Open("/ui/stacks/shop/settings")
-		b.Sees("Doors", "bank_web:5432", "10.0.5.7:25", "10.0.6.0/24 at all ports")
+		b.Sees("Allowed connections", "bank_web:5432", "10.0.5.7:25", "10.0.6.0/24 at all ports")
 		b.Lacks("is closed")
 
-		f.Says("the stack shop loses its door to bank_web:5432", "m1", "stack rm --detach=false bank")
+		f.Says("the stack shop loses its connection to bank_web:5432", "m1", "stack rm --detach=false bank")
 		b.Open("/ui/stacks/shop/settings")
 		b.Sees("bank_web:5432 is closed")
 	})

@@ -141,10 +141,10 @@ func TestAFirstDeploySaysWhatItsRequestHasGot(t *testing.T) {
 			in.change(func() { in.dials = 0 })
 			r := f.Try("m1", deployAt(f, c.host, "--format json "+c.stack))
 			var got struct {
-				Number int
-				Visit  reach.Result
+				Number      int
+				ClientCheck reach.Result
 			}
-			if err := json.Unmarshal([]byte(r.Out), &got); err != nil || r.Exit != 0 || got.Number != 1 || got.Visit.Outcome != c.outcome {
+			if err := json.Unmarshal([]byte(r.Out), &got); err != nil || r.Exit != 0 || got.Number != 1 || got.ClientCheck.Outcome != c.outcome {
 				t.Errorf("%s: exit code %d, error %v, and %+v", c.host, r.Exit, err, got)
 			}
 			contains(t, r.Err, c.words)

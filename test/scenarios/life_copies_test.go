@@ -11,7 +11,7 @@ import (
 
 // The other stacks of these steps are removed again, since the rules know only shop.
 
-// copyStack makes a closed copy and spoils it, and then has the two names swapped by mistake.
+// copyStack makes an isolated copy and spoils it, and then has the two names swapped by mistake.
 func (l *life) copyStack() {
 	defer l.wantUntouched()()
 

@@ -144,11 +144,11 @@ func (l *life) gave(v appVersion, a visitors.Answer) bool {
 func (l *life) followWatches() {
 	h := l.history()
 	undo := h.Newest()
-	if undo.Cause != cluster.ByUndo || !h.Get(undo.Undoes).FailedWith(cluster.FailedWatch) {
+	if undo.Cause != cluster.ByAutoRollback || !h.Get(undo.RollsBack).FailedWith(cluster.FailedRegression) {
 		return
 	}
 
-	failed, known := l.served[undo.Undoes]
+	failed, known := l.served[undo.RollsBack]
 	if !known { // an earlier call has seen it
 		return
 	}
@@ -157,7 +157,7 @@ func (l *life) followWatches() {
 	}
 
 	l.note("  a watch has undone %s", failed.name())
-	delete(l.served, undo.Undoes)
+	delete(l.served, undo.RollsBack)
 	l.live = l.served[undo.BackTo]
 	l.served[undo.Number] = l.live
 	l.awaitHistory("the undo", func(h cluster.History) bool { return h.Current().Number == 0 })

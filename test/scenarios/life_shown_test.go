@@ -22,7 +22,7 @@ func (l *life) checkShown() {
 
 	list := l.checkList()
 	l.checkHistory()
-	l.await(ruleShown, time.Minute, func() string { return l.compareStatus(strings.Contains(list, "was undone")) })
+	l.await(ruleShown, time.Minute, func() string { return l.compareStatus(strings.Contains(list, "was rolled back")) })
 }
 
 // checkList checks the table of `stack set`, and returns it.
@@ -55,7 +55,7 @@ func (l *life) checkList() string {
 	list := l.Do("m1", "stack set shop")
 	var got []string
 	for _, row := range strings.Split(list, "\n")[1:] {
-		got = append(got, strings.TrimSuffix(strings.Join(strings.Fields(row), " "), " (was undone)"))
+		got = append(got, strings.TrimSuffix(strings.Join(strings.Fields(row), " "), " (was rolled back)"))
 	}
 
 	slices.Sort(want)

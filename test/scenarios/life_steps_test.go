@@ -133,7 +133,7 @@ func (l *life) toggleWorker() {
 // restart applies the pending values too, unless one of them has failed before.
 func (l *life) restart() {
 	c := stackChange{line: "stack restart shop", intended: l.live, mustSucceed: true}
-	if l.stored == l.live.values || strings.Contains(l.Do("m1", "stack set shop"), "was undone") {
+	if l.stored == l.live.values || strings.Contains(l.Do("m1", "stack set shop"), "was rolled back") {
 		l.change(l.perhapsDisturb(c))
 		return
 	}

@@ -111,7 +111,7 @@ func (l *life) applyBadValue() {
 	case 0:
 		l.rollBack()
 	case 1:
-		if strings.Contains(l.Do("m1", "stack set shop"), "was undone") { // a fault may have stopped the command earlier
+		if strings.Contains(l.Do("m1", "stack set shop"), "was rolled back") { // a fault may have stopped the command earlier
 			l.restart()
 		}
 	}

@@ -93,7 +93,7 @@ func TestMaintenanceKeepsVisitorsOutUntilItIsEnded(t *testing.T) {
 
 		time.Sleep(6 * time.Minute)
 		traffic.Stop()
-		f.Says("passed its watch", "m1", "stack history shop")
+		f.Says("works as well as before", "m1", "stack history shop")
 		f.Says("Maintenance of stack shop (by "+cluster.Root+")", "m1", "timeline")
 		if status := f.Do("m1", "status"); strings.Contains(status, "maintenance") {
 			t.Errorf("the status still has it:\n%s", status)

@@ -99,7 +99,7 @@ func TestAMigrationRunsAgainAfterAPowerCut(t *testing.T) {
 		for i, c := range []struct {
 			cuts int
 			want cluster.Cause
-		}{{1, cluster.ByHand}, {3, cluster.ByUndo}} {
+		}{{1, cluster.ByHand}, {3, cluster.ByAutoRollback}} {
 			s.Refused(2, "in the background", "m1", s.deploy(release{version: 2 + i, seconds: 60})+" --timeout 12s")
 			for range c.cuts {
 				s.Skep("machine", "kill", "m1")

@@ -65,7 +65,7 @@ func TestAPromotionIsRefusedIfItWouldNotRunWhatWasTested(t *testing.T) {
 		m.Refused(1, "two different stacks", "m1", "stack promote live live")
 
 		m.Do("m1", "stack copy staging trial")
-		m.Refused(1, "closed copy cannot be part of a promotion", "m1", "stack promote trial live")
+		m.Refused(1, "isolated copy cannot be part of a promotion", "m1", "stack promote trial live")
 
 		m.store("broken")
 		m.Try("m1", m.deploy("broken", mallVersion{more: `  worker: {image: busybox, command: "false", restart: always}`}))

@@ -46,7 +46,7 @@ func TestNoCommitBringsARemovedStackBack(t *testing.T) {
 				}
 
 				s.Do("m1", "stack resume shop")
-				s.await(func(_, run *cluster.Revision) bool { return run.Phase == cluster.Held || run.Phase.Serves() })
+				s.await(func(_, run *cluster.Revision) bool { return run.Phase == cluster.Blocked || run.Phase.Serves() })
 				s.Try("m1", "stack accept shop")
 				s.runs(3, 1, 3)
 				s.equal(removals(s.t, s.Fleet), []skepapi.RemovedStack{})

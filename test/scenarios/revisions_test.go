@@ -128,7 +128,7 @@ func TestScriptsGetRevisionsAsJSON(t *testing.T) {
 		if first.Phase != cluster.Served || first.Who != cluster.Root || first.Began().IsZero() || !plan.Changes() || back.BackTo != 1 {
 			t.Errorf("got %+v\n%+v\n%+v", first, plan, back)
 		}
-		if !failed.FailedWith(cluster.FailedStart) || failed.Failure.Output != "no such table\n" || failed.UndoneBy != 4 {
+		if !failed.FailedWith(cluster.FailedStart) || failed.Failure.Output != "no such table\n" || failed.RolledBackBy != 4 {
 			t.Errorf("got %+v with %+v", failed, failed.Failure)
 		}
 

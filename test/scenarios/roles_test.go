@@ -87,6 +87,6 @@ func TestAClientCannotTakeTheHostNamesOfOthers(t *testing.T) {
 		shop.Denied("belongs to another part", fleet.CreateQuiet+"--name shop_e --replicas 0 --http-host inner.bank.test skep/whoami")
 		shop.Denied("belongs to another part", fleet.CreateQuiet+"--name shop_f"+fmt.Sprintf(unserved, "bank.test"))
 		f.Do("m1", "access create blog --no-context --role operate --stack blog --host-name *.blog.test")
-		shop.Denied("the grant of another client lists", fleet.CreateQuiet+"--name shop_d --replicas 0 --http-host www.blog.test skep/whoami")
+		shop.Denied("the access of another client lists", fleet.CreateQuiet+"--name shop_d --replicas 0 --http-host www.blog.test skep/whoami")
 	})
 }

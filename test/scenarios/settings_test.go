@@ -214,7 +214,7 @@ func TestAHostNameThatIsAddedDuringADeployOutlastsItsUndo(t *testing.T) {
 				s.Do("m1", c.command)
 				s.serves("v1", "a.test")
 
-				if last, _ := s.settle(); last.Undoes == 0 {
+				if last, _ := s.settle(); last.RollsBack == 0 {
 					s.t.Errorf("the broken deploy is not undone: %+v", last)
 				}
 				s.serves("v1", "shop.test", "a.test")

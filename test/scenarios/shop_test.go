@@ -110,7 +110,7 @@ func (s shop) await(reached func(last, run *cluster.Revision) bool) (last, run *
 	for range 1000 {
 		var h skepapi.History
 		if s.Call("m1", "GET", "/skep/stacks/shop/revisions", nil, &h) == nil && !h.NoLeader {
-			last = h.Revisions.Find(func(r *cluster.Revision) bool { return r.ConfigID != "" && r.Phase != cluster.Held })
+			last = h.Revisions.Find(func(r *cluster.Revision) bool { return r.ConfigID != "" && r.Phase != cluster.Blocked })
 			run = h.Revisions.Commits().Newest()
 			if reached(last, run) {
 				return last, run

@@ -111,7 +111,7 @@ func TestTheCheckSeesBehindTheGuardsOfARoute(t *testing.T) {
 		f.Do("m1", "service create --name web --label skep.http.sources=10.9.9.9/32"+shopSite+"site:v1")
 		visitors.Await(f, "m1", shopURL, http.StatusForbidden)
 
-		f.Refused(1, "it has failed the site check: https://shop.test answers with status 500", "m1", "service update --args", "-status 500", "web")
+		f.Refused(1, "it has failed the readiness check: https://shop.test answers with status 500", "m1", "service update --args", "-status 500", "web")
 		f.Prints("m1", "service ps --no-trunc web", "Starting", "answers with status 500")
 	})
 }

@@ -116,6 +116,7 @@ func TestARestoreRevivesNoRevokedAccess(t *testing.T) {
 	for _, goesBack := range []bool{false, true} {
 		inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 			restore := "swarm restore --yes --advertise-addr eth0 --target " + backups.AddShare(f, "m1") + backups.PassphraseFlag(f)
+			f.Do("m1", "access enable --name "+f.IP("m1"))
 			for _, name := range []string{"stays", "leaves"} {
 				f.Do("m1", "access create --no-context --role admin "+name)
 			}
@@ -132,7 +133,9 @@ func TestARestoreRevivesNoRevokedAccess(t *testing.T) {
 			} else {
 				f.Do("new", restore)
 			}
-			f.OutputIs("stays", "new", "access ls --format {{.Name}}")
+			if list := f.Do("new", "access ls"); !strings.Contains(list, "stays") || strings.Contains(list, "leaves") {
+				t.Errorf("the restored swarm has:\n%s", list)
+			}
 		})
 	}
 }

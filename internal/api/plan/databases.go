@@ -53,7 +53,7 @@ func (p *Plan) keepData(old *compose.Service, have *State) *compose.Service {
 	}
 
 	// The older image returns if it gets the files that it wrote, or if the newer one does not work and no data is restored.
-	works := have.imageWorks(live) || p.Cause == cluster.ByUndo && have.imageServedAfter(live, p.BackTo)
+	works := have.imageWorks(live) || p.Cause == cluster.ByAutoRollback && have.imageServedAfter(live, p.BackTo)
 	if !have.IsDatabase(want) || getsOldFiles || !p.Data && !works {
 		return want
 	}
@@ -64,7 +64,7 @@ func (p *Plan) keepData(old *compose.Service, have *State) *compose.Service {
 // sparesImage reports whether an undo leaves a service on its newer image, because it keeps data and has done nothing wrong.
 func (p *Plan) sparesImage(live *swarm.Service, have *State) bool {
 	name := live.Spec.Name
-	if p.Cause != cluster.ByUndo || name == p.Culprit || len(have.Databases(name)) > 0 {
+	if p.Cause != cluster.ByAutoRollback || name == p.Culprit || len(have.Databases(name)) > 0 {
 		return false
 	}
 

@@ -61,7 +61,7 @@ func TestWhichServicesKeepTheirNewerImage(t *testing.T) {
 			p := planRollback(s, 1, cluster.OrderOptions{Data: c.restore != ""})
 			if c.culprit != "" {
 				if c.served {
-					s.History.Live().Enter(cluster.Watching, s.Now)
+					s.History.Live().Enter(cluster.Monitoring, s.Now)
 				}
 				p = planUndo(s, c.culprit)
 			}
@@ -88,7 +88,7 @@ func planUndo(s *plantest.Swarm, culprit string) *plan.Plan {
 	failed.Fail(cluster.Failure{Service: "app_" + culprit}, s.Now)
 	target := s.History.Get(failed.Number - 1)
 
-	o := plan.Order{Content: s.Content(target.ConfigID), Cause: cluster.ByUndo, BackTo: target.Number, Culprit: "app_" + culprit}
+	o := plan.Order{Content: s.Content(target.ConfigID), Cause: cluster.ByAutoRollback, BackTo: target.Number, Culprit: "app_" + culprit}
 	o.Prune = true
 	for _, w := range failed.Writes {
 		o.Only = append(o.Only, w.Name)

@@ -125,7 +125,7 @@ func (p *Plan) noteSkippedHooks() {
 
 // noteSkipped adds an exception for a job or hook that a rollback does not run. An undo never runs one.
 func (p *Plan) noteSkipped(what string) {
-	if p.Data || p.Cause == cluster.ByUndo { // with data, the job or hook had already run on what is restored
+	if p.Data || p.Cause == cluster.ByAutoRollback { // with data, the job or hook had already run on what is restored
 		return
 	}
 

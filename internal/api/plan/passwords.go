@@ -85,7 +85,7 @@ var urlPassword = regexp.MustCompile(`^[\w.~!$&'()*+,;=:-]*$`)
 
 // checkPasswords returns an error for each new password that would not work in a database from `skep stack add`.
 func (p *Plan) checkPasswords() (all []error) {
-	if p.Cause == cluster.ByUndo {
+	if p.Cause == cluster.ByAutoRollback {
 		return nil
 	}
 

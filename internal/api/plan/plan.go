@@ -148,7 +148,7 @@ func (p *Plan) Changes() bool {
 
 // covers reports whether the plan may change a service.
 func (p *Plan) covers(name string) bool {
-	limited := p.Cause == cluster.ByUndo || p.Cause == cluster.ByRestart || p.OnlyValues
+	limited := p.Cause == cluster.ByAutoRollback || p.Cause == cluster.ByRestart || p.OnlyValues
 	return !limited || slices.Contains(p.Only, name)
 }
 

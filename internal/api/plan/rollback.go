@@ -18,7 +18,7 @@ import (
 func (s *State) LastServed(fits func(*revision.Content) bool) *cluster.Revision {
 	return s.History.Find(func(r *cluster.Revision) bool {
 		// One that has failed its watch counts while it runs, since it fits the data better than the one before.
-		stands := r.Phase.Serves() || r.HasServed() && r.UndoneBy == 0 && r == s.History.Live()
+		stands := r.Phase.Serves() || r.HasServed() && r.RolledBackBy == 0 && r == s.History.Live()
 		c := s.Content(r.ConfigID)
 
 		return stands && c != nil && r.Cause != cluster.ByRestart && !s.History.Reverted(r) && fits(c)
@@ -57,7 +57,7 @@ func (s *State) RollbackTarget(stack string, number int, o cluster.OrderOptions)
 		return nil, errs.Conflictf("the data of revision %d has been restored already: name a revision to give up the writes since then", last.BackTo)
 	case o.Data:
 		number = last.BackTo
-	case last.Cause == cluster.ByUndo && slices.Contains([]cluster.Cause{cluster.ByHand, cluster.ByPromotion}, s.History.Get(last.Undoes).Cause):
+	case last.Cause == cluster.ByAutoRollback && slices.Contains([]cluster.Cause{cluster.ByHand, cluster.ByPromotion}, s.History.Get(last.RollsBack).Cause):
 		number = last.BackTo // a script that rolls back after a failed deploy must not go back twice
 	case swapped && !last.Restored():
 		return nil, errs.Conflictf("the data of revision %d has not been restored: add --data to try again, or name a revision", last.BackTo)

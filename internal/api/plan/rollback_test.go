@@ -50,15 +50,15 @@ func describe(t *testing.T, h cluster.History, word string) {
 	number, _ := strconv.Atoi(value)
 
 	switch word {
-	case "failed", "watching", "superseded":
+	case "failed", "monitoring", "superseded":
 		r.Enter(cluster.Phase(word), time.Unix(1, 0))
-	case "held":
-		r.Phase, r.Applied = cluster.Held, false
+	case "blocked":
+		r.Phase, r.Applied = cluster.Blocked, false
 	case "restart":
 		r.Cause = cluster.ByRestart
 	case "undo":
-		r.Cause, r.BackTo = cluster.ByUndo, number
-		h.Get(r.Number - 1).UndoneBy = r.Number
+		r.Cause, r.BackTo = cluster.ByAutoRollback, number
+		h.Get(r.Number - 1).RolledBackBy = r.Number
 	case "rollback":
 		r.Cause, r.BackTo = cluster.ByRollback, number
 	case "restored":
@@ -85,18 +85,18 @@ func TestAnUndoAndARollbackReturnToWhatHasServed(t *testing.T) {
 		{"a", 0, 1},
 		{"a failed", 0, 0},
 		{"a, b", 1, 2},
-		{"a, b watching", 1, 2},
+		{"a, b monitoring", 1, 2},
 		{"a, b, b", 1, 3},
 		{"a, b, b restart", 1, 2},
-		{"a, b, c held", 1, 2},
+		{"a, b, c blocked", 1, 2},
 		{"a, b failed", 1, 1},
 		{"a, b failed, c", 1, 3},
 		{"a, b superseded, c failed", 1, 1},
 		{"a, b failed, a undo=1", 0, 3},
 		{"a, b, c failed, b undo=2", 1, 4},
-		{"a, b watching failed", 1, 2},
-		{"a, b watching failed, a undo=1", 0, 3},
-		{"a, b watching failed, c", 1, 3},
+		{"a, b monitoring failed", 1, 2},
+		{"a, b monitoring failed, a undo=1", 0, 3},
+		{"a, b monitoring failed, c", 1, 3},
 		{"a, b, a rollback=1", 2, 3},
 		{"a, b, c, b rollback=2 restored", 1, 4},
 		{"a, dropped, c", 1, 3},
@@ -165,7 +165,7 @@ func TestTheDataOfARevisionIsFromBeforeTheNextMigration(t *testing.T) {
 		"a, b backed-up":                        2,
 		"a, b, c backed-up, d backed-up":        3,
 		"a, b backed-up failed, a undo=1":       2,
-		"a, b backed-up held, c backed-up":      3,
+		"a, b backed-up blocked, c backed-up":   3,
 		"a backed-up, b":                        0,
 		"a, b migrates, c backed-up":            0,
 		"a, b rollback=1 restored, c backed-up": 0,

@@ -24,7 +24,7 @@ func (p *Plan) applySettings() {
 	}
 
 	// An undo keeps the former name of the stack, since the new one may be what has failed.
-	s := newSettings(p, p.Stack, p.Cause == cluster.ByUndo)
+	s := newSettings(p, p.Stack, p.Cause == cluster.ByAutoRollback)
 	p.Stack, p.Exceptions = s.stack, append(p.Exceptions, s.warnings...)
 }
 

@@ -60,7 +60,7 @@ func (s *State) dataVersion(spec *swarm.ServiceSpec) int {
 // upgradeIn returns the upgrade that a step needs, or a zero one. It returns an error if the step gives a PostgreSQL from
 // `skep stack add` a version that cannot get its data.
 func (p *Plan) upgradeIn(s Step) (none cluster.Upgrade, _ error) {
-	if !s.WritesService() || p.Data || p.Cause == cluster.ByUndo {
+	if !s.WritesService() || p.Data || p.Cause == cluster.ByAutoRollback {
 		return none, nil
 	}
 

@@ -168,7 +168,7 @@ func chooseBackups(all []cluster.Backup, serviceOrID, volume string, until time.
 		case b.Owner != service && b.Owner != "":
 			hint = cmp.Or(hint, ". Its volumes now belong to the service "+b.Owner)
 		case b.Shrunk:
-			skipped, hint = append(skipped, b), cmp.Or(hint, fmt.Sprintf(". Backup %.12s is suspect: to restore it, name its id", b.ID))
+			skipped, hint = append(skipped, b), cmp.Or(hint, fmt.Sprintf(". Backup %.12s looks incomplete: to restore it, name its id", b.ID))
 		default:
 			chosen = append(chosen, b)
 		}

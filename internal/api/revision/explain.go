@@ -21,7 +21,7 @@ func Title(r *cluster.Revision) string {
 	switch r.Cause {
 	case cluster.ByPromotion:
 		return fmt.Sprintf("promotion of %s %d", r.Promotes.Stack, r.Promotes.Number)
-	case cluster.ByRollback, cluster.ByUndo:
+	case cluster.ByRollback, cluster.ByAutoRollback:
 		if len(r.Restores) > 0 {
 			return fmt.Sprintf("back to %d with its data", r.BackTo)
 		}
@@ -51,7 +51,7 @@ func copyTitle(c *cluster.DataCopy) string {
 
 // Who returns the client that has asked for a revision, "git" for a push, or "skep" for an undo or a check.
 func Who(r *cluster.Revision) string {
-	if r.Cause == cluster.ByUndo || r.Cause == cluster.ByCopy && r.Who == "" {
+	if r.Cause == cluster.ByAutoRollback || r.Cause == cluster.ByCopy && r.Who == "" {
 		return "skep"
 	}
 
@@ -90,8 +90,8 @@ func facts(h cluster.History, r *cluster.Revision) []string {
 	switch {
 	case r.Failure != nil:
 		return explainFailure(h, r)
-	case r.Phase == cluster.Held:
-		return []string{"it is held because of these risks:" + RiskLines(r.Held)}
+	case r.Phase == cluster.Blocked:
+		return []string{"it is blocked by these risks:" + RiskLines(r.Blocked)}
 	case r.Waits != "":
 		return []string{"it waits for " + r.Waits}
 	case r.Phase.Serves() && Irreversible(r):
@@ -141,9 +141,9 @@ func explainFailure(h cluster.History, r *cluster.Revision) []string {
 		lines = append(lines, "the data has been restored")
 	}
 
-	if r.UndoneBy != 0 {
-		lines = append(lines, explainUndo(h, h.Get(r.UndoneBy))...)
-		if len(r.Values) > 0 && h.Live().Number == r.UndoneBy {
+	if r.RolledBackBy != 0 {
+		lines = append(lines, explainUndo(h, h.Get(r.RolledBackBy))...)
+		if len(r.Values) > 0 && h.Live().Number == r.RolledBackBy {
 			lines = append(lines, ExplainUndoneValues(r.Values))
 		}
 		return lines
@@ -161,7 +161,7 @@ func remedies(h cluster.History, r *cluster.Revision) (lines []string) {
 		return nil
 	}
 
-	stillRuns := r.FailedWith(cluster.FailedWatch) && r.UndoneBy == 0 && h.Live().Number == r.Number
+	stillRuns := r.FailedWith(cluster.FailedRegression) && r.RolledBackBy == 0 && h.Live().Number == r.Number
 	if stillRuns && r.Failure.Stays != cluster.StaysByUser {
 		lines = append(lines, "'skep stack rollback "+r.Stack+"' returns to the former version, and keeps the data")
 	}

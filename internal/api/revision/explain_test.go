@@ -16,7 +16,7 @@ func failedMigration(f cluster.Failure) *cluster.Revision {
 }
 
 func TestARevisionThatStaysAfterItsWatchIsFirstRolledBackWithoutData(t *testing.T) {
-	r := failedMigration(cluster.Failure{Code: cluster.FailedWatch, Stays: cluster.StaysMigrated})
+	r := failedMigration(cluster.Failure{Code: cluster.FailedRegression, Stays: cluster.StaysMigrated})
 	text := ExplainInLine(cluster.History{{Number: 1, Phase: cluster.Served, Applied: true}, r}, r)
 
 	plain, data := strings.Index(text, "'skep stack rollback shop'"), strings.Index(text, "'skep stack rollback --data shop'")
@@ -35,9 +35,9 @@ func TestNoRestoreIsAdvisedBeforeAMigrationHasBegun(t *testing.T) {
 }
 
 func TestAnUndoToAFailedRevisionSaysSo(t *testing.T) {
-	stayed := failedMigration(cluster.Failure{Code: cluster.FailedWatch, Stays: cluster.StaysMigrated})
-	r := &cluster.Revision{Number: 3, Phase: cluster.Failed, Failure: &cluster.Failure{}, Applied: true, UndoneBy: 4}
-	undo := &cluster.Revision{Number: 4, Phase: cluster.Served, Cause: cluster.ByUndo, BackTo: 2, Applied: true}
+	stayed := failedMigration(cluster.Failure{Code: cluster.FailedRegression, Stays: cluster.StaysMigrated})
+	r := &cluster.Revision{Number: 3, Phase: cluster.Failed, Failure: &cluster.Failure{}, Applied: true, RolledBackBy: 4}
+	undo := &cluster.Revision{Number: 4, Phase: cluster.Served, Cause: cluster.ByAutoRollback, BackTo: 2, Applied: true}
 
 	if text := ExplainInLine(cluster.History{stayed, r, undo}, r); !strings.Contains(text, "revision 2, which had failed too") {
 		t.Error(text)

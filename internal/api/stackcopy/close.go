@@ -19,7 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
-// closedLabels are the prefixes of the labels that would give a closed copy visitors, new images or more replicas.
+// closedLabels are the prefixes of the labels that would give an isolated copy visitors, new images or more replicas.
 var closedLabels = []string{
 	labels.Middlewares, "skep.publish.", labels.IP, labels.Weight, labels.Follow, labels.Scale, labels.UpdateWatch,
 	labels.AutoRecover, labels.Fence, "swarm.cronjob.", "caddy",

@@ -1,4 +1,4 @@
-// Package stackcopy turns the stored content of one stack into that of another, for a promotion and for a closed copy. It is
+// Package stackcopy turns the stored content of one stack into that of another, for a promotion and for an isolated copy. It is
 // pure: package stacks supplies the facts, and submits the result as a revision.
 package stackcopy
 

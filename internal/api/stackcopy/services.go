@@ -16,7 +16,7 @@ import (
 	"github.com/skep-dev/skep/internal/specs/references"
 )
 
-// The functions in this file choose what runs in a closed copy.
+// The functions in this file choose what runs in an isolated copy.
 
 // DropMigrations removes the jobs and hooks of a stack, so that its data stays as it was copied. The services that waited
 // for a job wait for what that has waited for. A service that may end counts as a job if hasEnded holds for its name.

@@ -24,7 +24,7 @@ type Identity struct {
 	unsealed bool     // it is confined, and none of its stacks has a seal
 }
 
-// Sealed reports whether a client is confined to sealed stacks. Guard.Begin leaves it no others.
+// Sealed reports whether a client is limited to sealed stacks. Guard.Begin leaves it no others.
 func (id *Identity) Sealed() bool { return id != nil && id.Confined }
 
 // inSeal returns the client as one of sealed stacks. The leader refuses a grant with more rights, but knows no sockets.

@@ -46,10 +46,10 @@ func (id *Identity) refuseUnsealed() error {
 
 	stack := id.Stacks[0]
 	if cluster.HasPreviewForm(stack) {
-		return errs.Deniedf("%s is confined to %s, which has no seal. If that was a preview, it has ended. An admin can give the "+
+		return errs.Deniedf("%s is limited to %s, which has no seal. If that was a preview, it has ended. An admin can give the "+
 			"access the stack instead, which covers its previews", id.Name, stack)
 	}
 
-	return errs.Deniedf("%s is confined to sealed stacks, and %s has no seal. An admin can seal it with 'skep stack seal %[2]s', or "+
+	return errs.Deniedf("%s is limited to sealed stacks, and %s has no seal. An admin can seal it with 'skep stack seal %[2]s', or "+
 		"trust the client without a seal: skep access update %s --unconfine", id.Name, stack, cluster.GrantOf(id.Name))
 }

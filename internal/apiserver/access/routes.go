@@ -144,7 +144,7 @@ func (r *scope) checkListedNames(ctx context.Context, old, spec *swarm.ServiceSp
 	service := cmp.Or(spec.Name, old.Name, "unnamed")
 	for _, name := range newNames(route.Parse(service, old.Labels), route.Parse(service, spec.Labels)) {
 		if slices.ContainsFunc(others, func(c Identity) bool { return !c.Owns(spec.Labels) && cluster.CoversHostName(c.HostNames, name) }) {
-			return errs.Deniedf("%s may not use the host name %s, which the grant of another client lists. %s (only the listed names are "+
+			return errs.Deniedf("%s may not use the host name %s, which the access of another client lists. %s (only the listed names are "+
 				"allowed then, so list its others too)", r.id.Name, name, confine.Hint(r.id.Name, "--host-name-add", name))
 		}
 	}

@@ -56,7 +56,7 @@ func (h *doctorHandlers) examineTrust(ctx context.Context) []doctor.Finding {
 	}
 	return []doctor.Finding{{
 		About: "access", Level: doctor.OK,
-		Text: "note: these clients can write and no seal confines them, so they must be trusted: " + strings.Join(names, ", "),
+		Text: "note: these clients can write and no seal limits them, so they must be trusted: " + strings.Join(names, ", "),
 		Do:   "for those that only deploy a stack, seal it: skep stack seal STACK",
 	}}
 }

@@ -54,7 +54,7 @@ var notes = map[string]string{
 	"POST /skep/stacks/{name}/deploy":        "skep only. Tells a client of 1.3 that it is too old to deploy.",
 	"POST /skep/stacks/{name}/cancel":        "skep only. Cancels a build or deploy. Without a seal, only an admin cancels those of others.",
 	"POST /skep/stacks/{name}/check":         "skep only. Asks for the restore check, whose result appears in `GET /skep/stacks`.",
-	"POST /skep/stacks/{name}/accept":        "skep only. Accepts the risks of a held revision. Without a seal, only an admin accepts those of others.",
+	"POST /skep/stacks/{name}/accept":        "skep only. Accepts the risks of a blocked revision. Without a seal, only an admin accepts those of others.",
 	"POST /skep/stacks/{name}/commit":        "skep only. Deploys a tag, a commit, or the one that should run. Without a seal it needs admin.",
 	"POST /skep/stacks/{name}/pause":         "skep only. Stops deploying new commits. Without a seal it needs admin.",
 	"DELETE /skep/stacks/{name}/pause":       "skep only. Deploys new commits again. Without a seal it needs admin.",

@@ -143,7 +143,7 @@ func TestWithoutASealAnOperatorAcceptsOnlyItsOwnRisks(t *testing.T) {
 		record := *store.Stacks.Get(s.store.View(), own)
 		record.Revision = 3
 		s.write(store.Stacks.Update(&record), store.Revisions.Create(&cluster.Revision{
-			Stack: own, Number: 3, Phase: cluster.Held, Held: []cluster.Risk{{Code: cluster.DataSwapped}},
+			Stack: own, Number: 3, Phase: cluster.Blocked, Blocked: []cluster.Risk{{Code: cluster.DataSwapped}},
 			Order: &cluster.Order{Client: cluster.Submitter{Name: "dev"}},
 		}))
 
@@ -157,7 +157,7 @@ func TestWithoutASealAnOperatorAcceptsOnlyItsOwnRisks(t *testing.T) {
 			{"colleague", operate, own, http.StatusForbidden}, {"dev", operate, own, http.StatusOK},
 		} {
 			code, body := s.send(c.name, c.role, c.stack, "POST", "/skep/stacks/own/accept", nil)
-			if code != c.want || (s.newest().Phase == cluster.Held) == (c.want == http.StatusOK) {
+			if code != c.want || (s.newest().Phase == cluster.Blocked) == (c.want == http.StatusOK) {
 				t.Errorf("%+v: %d %s", c, code, body)
 			}
 		}

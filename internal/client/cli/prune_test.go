@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The daemon removes still copies for a prune of the build cache that has no filter.
+// The daemon removes snapshots for a prune of the build cache that has no filter.
 func TestOnlySystemPruneAsksToRemoveStillCopies(t *testing.T) {
 	filters := make(chan string, 1)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

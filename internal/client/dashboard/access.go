@@ -67,7 +67,7 @@ func (c clientRow) Scope() string {
 	case !c.Scoped():
 		return "the whole swarm"
 	case c.Confined:
-		return strings.Join(c.Stacks, ", ") + " (confined)"
+		return strings.Join(c.Stacks, ", ") + " (sealed only)"
 	}
 	return strings.Join(slices.Concat(c.Stacks, c.Labels), ", ")
 }

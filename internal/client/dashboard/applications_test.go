@@ -65,9 +65,9 @@ func TestTheLiveRevisionIsTheOneThatVisitorsGet(t *testing.T) {
 	}{
 		"refused":      {cluster.Revision{Phase: cluster.Failed}, 1},
 		"checked":      {cluster.Revision{Phase: cluster.Checking, Applied: true}, 1},
-		"being undone": {cluster.Revision{Phase: cluster.Failed, Applied: true, UndoneBy: 3}, 1},
+		"being undone": {cluster.Revision{Phase: cluster.Failed, Applied: true, RolledBackBy: 3}, 1},
 		"not undone":   {cluster.Revision{Phase: cluster.Failed, Applied: true}, 2},
-		"watched":      {cluster.Revision{Phase: cluster.Watching, Applied: true}, 2},
+		"watched":      {cluster.Revision{Phase: cluster.Monitoring, Applied: true}, 2},
 	} {
 		c.second.Number = 2
 		if live := liveRevision(cluster.History{served(1, "f1"), &c.second}).Number; live != c.want {

@@ -80,7 +80,7 @@ func restoreBackup(ctx context.Context, v *visit) (*change, error) {
 	}
 	loss := "The service loses what it has written since."
 	if b.Suspect != "" {
-		loss += " The backup is suspect: " + b.Suspect + "."
+		loss += " The backup looks incomplete: " + b.Suspect + "."
 	}
 	return &change{
 		Title: "Restore " + b.Subject(), Button: "Restore", Danger: true, Commands: equivalentCommand("backup", "restore", b.ID),

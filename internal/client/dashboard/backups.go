@@ -45,7 +45,7 @@ func (b backupRow) Mark() overview.Mark {
 // Word returns the state of the run.
 func (b backupRow) Word() string {
 	if b.Suspect != "" && b.Snapshot != "" {
-		return "suspect"
+		return "looks incomplete"
 	}
 	return string(b.State)
 }
@@ -169,7 +169,7 @@ func listBackups(ctx context.Context, v *visit, wanted func(service string) bool
 		case b.State == cluster.BackupFailed:
 			failure[service] = cmp.Or(failure[service], "has failed: "+b.Err)
 		case b.Suspect != "":
-			failure[service] = cmp.Or(failure[service], "is suspect: "+b.Suspect)
+			failure[service] = cmp.Or(failure[service], "looks incomplete: "+b.Suspect)
 		case b.State == cluster.BackupDone:
 			lastDone[service], scheduleWorks[service] = cmp.Or(lastDone[service], b.Time()), b.OfSchedule()
 		}

@@ -86,7 +86,7 @@ func logLinesOf(s *source, stack *stackView, r *cluster.Revision) string {
 		switch r.Failure.Code {
 		case cluster.FailedBuild, cluster.FailedUnreachable:
 			lines, err = linesOfBuild(ctx, s, r)
-		case cluster.FailedCheck, cluster.FailedWatch, cluster.FailedTimeout:
+		case cluster.FailedCheck, cluster.FailedRegression, cluster.FailedTimeout:
 			lines = linesOfServices(ctx, s, r, stack.Rows)
 		}
 

@@ -94,7 +94,7 @@ func readReleases(ctx context.Context, v *visit, s *stackView) (any, error) {
 func releasesOf(s *stackView, h cluster.History, contents []revision.Content) (all []release) {
 	state := &plan.State{History: h, State: revision.State{Contents: contents}}
 	live := liveRevision(h)
-	held := h.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Held })
+	held := h.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Blocked })
 	open := h.Find(func(r *cluster.Revision) bool { return !r.Phase.Ended() && !r.Phase.Serves() })
 
 	for _, r := range slices.Backward(h) {
@@ -105,7 +105,7 @@ func releasesOf(s *stackView, h cluster.History, contents []revision.Content) (a
 
 		if s.mayDecide(r) {
 			row.CanAccept = r == held
-			row.CanCancel = r == open && r.Phase != cluster.Restoring && r.Cause != cluster.ByUndo
+			row.CanCancel = r == open && r.Phase != cluster.Restoring && r.Cause != cluster.ByAutoRollback
 		}
 		all = append(all, row)
 	}
@@ -152,11 +152,11 @@ func obstaclesOf(r *cluster.Revision) []cluster.Obstacle {
 
 // heldFor returns the risks for which a revision is held now. It keeps them after they were accepted.
 func heldFor(r *cluster.Revision) []cluster.Risk {
-	if r.Phase != cluster.Held {
+	if r.Phase != cluster.Blocked {
 		return nil
 	}
 
-	return r.Held
+	return r.Blocked
 }
 
 // titleOf returns the heading of a revision. Only the deploy of a commit is named after that commit, which is not to
@@ -165,7 +165,7 @@ func titleOf(r *cluster.Revision) string {
 	switch r.Cause {
 	case cluster.ByCommit:
 		return cmp.Or(r.Commit.Subject, "A new commit")
-	case cluster.ByRollback, cluster.ByUndo:
+	case cluster.ByRollback, cluster.ByAutoRollback:
 		if len(r.Restores) > 0 {
 			return fmt.Sprintf("Back to revision %d with its data", r.BackTo)
 		}
@@ -191,7 +191,7 @@ func markOf(r *cluster.Revision) overview.Mark {
 	switch {
 	case r.Phase == cluster.Superseded, r.FailedWith(cluster.FailedCancelled):
 		return overview.Off
-	case r.Phase == cluster.Failed, r.Phase == cluster.Held:
+	case r.Phase == cluster.Failed, r.Phase == cluster.Blocked:
 		return overview.Bad
 	case r.Phase.Serves() && !revision.Irreversible(r):
 		return overview.Good
@@ -208,7 +208,7 @@ func liveRevision(h cluster.History) *cluster.Revision {
 	}
 
 	return h.Find(func(r *cluster.Revision) bool {
-		stays := r.Phase == cluster.Failed && r.Applied && r.UndoneBy == 0
+		stays := r.Phase == cluster.Failed && r.Applied && r.RolledBackBy == 0
 		return r.Phase.Serves() || stays
 	})
 }

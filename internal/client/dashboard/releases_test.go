@@ -24,7 +24,7 @@ func served(number int, configID string) *cluster.Revision {
 
 func undo(number, backTo int, configID string) *cluster.Revision {
 	r := served(number, configID)
-	r.Cause, r.Who, r.BackTo = cluster.ByUndo, "", backTo
+	r.Cause, r.Who, r.BackTo = cluster.ByAutoRollback, "", backTo
 
 	return r
 }
@@ -32,7 +32,7 @@ func undo(number, backTo int, configID string) *cluster.Revision {
 // failedMigration returns a revision that has failed after a backup and a migration, and that the next one has undone.
 func failedMigration(number int, configID string) *cluster.Revision {
 	return &cluster.Revision{
-		Number: number, Cause: cluster.ByHand, ConfigID: configID, Applied: true, Phase: cluster.Failed, UndoneBy: number + 1,
+		Number: number, Cause: cluster.ByHand, ConfigID: configID, Applied: true, Phase: cluster.Failed, RolledBackBy: number + 1,
 		Steps:    []cluster.PhaseStep{{Phase: cluster.Starting, At: day(1)}, {Phase: cluster.Failed, At: day(3)}},
 		Failure:  &cluster.Failure{Code: cluster.FailedStart, Service: "shop_web", Detail: "it crashed", Output: "no <column>\n"},
 		Migrates: true, RestorePoints: []cluster.RestorePoint{{Service: "shop_db", Backups: []string{"b1"}, Done: true}},
@@ -178,18 +178,18 @@ func TestAMigrationWithoutABackupIsNotGreen(t *testing.T) {
 func TestAHeldDeployByHandIsAcceptedOrCancelled(t *testing.T) {
 	risks := []cluster.Risk{{Code: cluster.DataUnmounted, Text: "the volume orders is left behind"}}
 	accepted := served(1, "f1")
-	accepted.Held, accepted.Accepted = risks, risks
-	held := &cluster.Revision{Number: 2, Cause: cluster.ByHand, Who: cluster.Root, ConfigID: "f2", Phase: cluster.Held, Held: risks}
+	accepted.Blocked, accepted.Accepted = risks, risks
+	held := &cluster.Revision{Number: 2, Cause: cluster.ByHand, Who: cluster.Root, ConfigID: "f2", Phase: cluster.Blocked, Blocked: risks}
 	d := swarmWithHistory(t, accepted, held)
 
 	rows := releaseRows(t, d)
-	contains(t, rows[2], ">held<", "orders is left behind", "/accept", "/cancel", "deploy a correction")
+	contains(t, rows[2], ">blocked<", "orders is left behind", "/accept", "/cancel", "deploy a correction")
 	omits(t, rows[1], "left behind", "/accept", "/cancel")
 
 	b := open(t, d)
 	b.get("/ui/stacks")
 	question, _ := b.confirm("/ui/stacks/shop/accept", url.Values{})
-	contains(t, question, "held revision 2", "Risk: the volume orders is left behind")
+	contains(t, question, "blocked revision 2", "Risk: the volume orders is left behind")
 	d.sent(t, "POST /skep/stacks/shop/accept")
 
 	d.set("/skep/access/self", `{"Role":"operate","Stacks":["shop"]}`)
@@ -201,7 +201,7 @@ func TestAHeldDeployByHandIsAcceptedOrCancelled(t *testing.T) {
 
 func TestARevisionCanBeCancelledUntilItServesOrRestores(t *testing.T) {
 	for phase, want := range map[cluster.Phase]bool{
-		cluster.Building: true, cluster.BackingUp: true, cluster.Checking: true, cluster.Restoring: false, cluster.Watching: false,
+		cluster.Building: true, cluster.BackingUp: true, cluster.Checking: true, cluster.Restoring: false, cluster.Monitoring: false,
 	} {
 		row := releaseRows(t, swarmWithHistory(t, &cluster.Revision{Number: 1, Cause: cluster.ByHand, Phase: phase}))[1]
 		if strings.Contains(row, "/cancel") != want || strings.Contains(row, "/accept") {

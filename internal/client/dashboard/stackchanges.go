@@ -138,7 +138,7 @@ func migrationAfter(ctx context.Context, s *source, name string, number int) str
 	return nameOf(migration)
 }
 
-// acceptRisks returns the change that lets a held revision go on.
+// acceptRisks returns the change that lets a blocked revision go on.
 func acceptRisks(ctx context.Context, v *visit) (*change, error) {
 	name := v.PathValue("name")
 	history, err := historyOf(ctx, v.source, name)
@@ -146,17 +146,17 @@ func acceptRisks(ctx context.Context, v *visit) (*change, error) {
 		return nil, err
 	}
 
-	held := history.Revisions.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Held })
+	held := history.Revisions.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Blocked })
 	if held.Number == 0 {
 		return nil, errs.NotFoundf("the stack %s has nothing to accept", name)
 	}
 
 	c := &change{
-		Title: fmt.Sprintf("Deploy the held revision %d of %s", held.Number, name), Button: "Accept and deploy", Danger: true,
+		Title: fmt.Sprintf("Deploy the blocked revision %d of %s", held.Number, name), Button: "Accept and deploy", Danger: true,
 		Said: name + " is being deployed", Commands: equivalentCommand("stack", "accept", name),
 		apply: v.request("POST", stackRoute(name, "accept"), nil),
 	}
-	for _, r := range held.Held {
+	for _, r := range held.Blocked {
 		c.warn("Risk: " + r.Text + ".")
 	}
 

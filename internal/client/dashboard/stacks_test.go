@@ -86,7 +86,7 @@ func TestTheFileIsTheOneThatRuns(t *testing.T) {
 	d.setContents(t, "# the first\nservices: {web: {image: a}}", "# the second\nservices: {web: {image: b}}")
 	d.setHistory(cluster.History{
 		served(1, "f1"),
-		{Number: 2, Cause: cluster.ByHand, Phase: cluster.Failed, Applied: true, UndoneBy: 3, ConfigID: "f2"},
+		{Number: 2, Cause: cluster.ByHand, Phase: cluster.Failed, Applied: true, RolledBackBy: 3, ConfigID: "f2"},
 		undo(3, 1, "f1"),
 	})
 	b := open(t, d)

@@ -53,7 +53,7 @@ func (s *stackView) addApplyInputs(f *form) {
 	}
 
 	r := s.Git.Runs.Newest()
-	stopped := r.Phase == cluster.Failed || r.Phase == cluster.Held
+	stopped := r.Phase == cluster.Failed || r.Phase == cluster.Blocked
 	runs := deployed && r.Commit.ID == s.Git.Wanted
 	if s.Git.Follow == nil || !stopped || runs {
 		return

@@ -111,14 +111,14 @@ func cancelCommand(docker command.Cli) *cobra.Command {
 func acceptCommand(docker command.Cli) *cobra.Command {
 	w := runWaiter{docker: docker}
 	cmd := &cobra.Command{
-		Use: "accept [OPTIONS] STACK", Short: "Accept the risks of a held revision, and deploy it",
+		Use: "accept [OPTIONS] STACK", Short: "Accept the risks of a blocked revision, and deploy it",
 		Args: dockercli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var r cluster.Revision
 			if err := callStack(cmd.Context(), docker, "POST", args[0], "accept", nil, &r); err != nil {
 				return err
 			}
-			fmt.Fprintln(docker.Out(), "Accepted:"+revision.RiskLines(r.Held))
+			fmt.Fprintln(docker.Out(), "Accepted:"+revision.RiskLines(r.Blocked))
 			if w.detach {
 				return nil
 			}

@@ -25,7 +25,7 @@ const copyLong = `Give a stack the data of another
 SOURCE keeps running. If the stack NAME exists, it keeps its code, values and host
 names, and restarts with its migrations. Its present data is set aside.
 
-Otherwise NAME is created as a closed copy, with the code and values of SOURCE.
+Otherwise NAME is created as an isolated copy, with the code and values of SOURCE.
 It has no way out, no host names, no schedules and no backups. 'skep exec' and
 'skep port-forward' reach it.
 
@@ -101,7 +101,7 @@ func announce(w io.Writer, d *Deployment) {
 	case d.request.Cause == cluster.ByPromotion:
 		fmt.Fprintf(w, "Stack %s gets revision %d of %s.\n", d.Stack, d.From.Number, d.From.Stack)
 	case d.Closed:
-		fmt.Fprintf(w, "Stack %s becomes a closed copy of %s.\n", d.Stack, d.From.Stack)
+		fmt.Fprintf(w, "Stack %s becomes an isolated copy of %s.\n", d.Stack, d.From.Stack)
 	default:
 		fmt.Fprintf(w, "Stack %s gets the data of %s.\n", d.Stack, d.From.Stack)
 	}

@@ -89,7 +89,7 @@ Objects that already match the Compose files are not changed. The command waits
 until all services are ready and all jobs are done. With --detach it still waits
 for those that other services depend on. The leader carries the deploy out, so
 --timeout and Ctrl-C end only the wait. A new task gets visitors only after its
-site has answered, and a deploy that fails is undone.
+site has answered, and a deploy that fails is rolled back.
 
 On a terminal it asks before it leaves data unmounted, removes a host name with
 visitors, a login or backups, or uses a new variable that is not set. Without a

@@ -164,8 +164,8 @@ func (d *Deployment) Run(ctx context.Context) (warnings []string, _ error) {
 		return nil, err
 	case err != nil:
 		return nil, objects.undo(ctx, err)
-	case r.Phase == cluster.Held:
-		warnings = append(warnings, "The revision is held, because it has new risks:"+revision.RiskLines(r.Held))
+	case r.Phase == cluster.Blocked:
+		warnings = append(warnings, "The revision is blocked by new risks:"+revision.RiskLines(r.Blocked))
 	}
 	return warnings, nil
 }

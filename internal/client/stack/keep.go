@@ -76,8 +76,8 @@ func (f *runFlags) keep(ctx context.Context, docker command.Cli, stack string, s
 	}
 
 	history, _ := readHistory(ctx, docker.Client(), stack, 0) // without it, only the hint is missing
-	if held := history.Revisions.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Held }); held.Number != 0 {
-		fmt.Fprintf(docker.Out(), "Revision %d is still held. Deploy it with: skep stack accept %s\n", held.Number, stack)
+	if held := history.Revisions.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Blocked }); held.Number != 0 {
+		fmt.Fprintf(docker.Out(), "Revision %d is still blocked. Deploy it with: skep stack accept %s\n", held.Number, stack)
 	}
 
 	return nil

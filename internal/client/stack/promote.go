@@ -19,7 +19,7 @@ const promoteLong = `Run the live revision of one stack in another
 
 TO gets the images and files that FROM has tested, and nothing is built. It keeps
 its own values, secrets, host names and ports. Migrations, backups, checks and
-the undo are those of a deploy.
+the automatic rollback are those of a deploy.
 
 It is refused if an image was built with a value in which the two differ.
 

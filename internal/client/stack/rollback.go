@@ -21,7 +21,7 @@ import (
 const rollbackLong = `Roll back a stack to an earlier revision
 
 The default is the last revision that has served and differs from the one that
-runs. Right after a deploy by hand has been undone, it is the one that runs.
+runs. Right after a deploy by hand has been rolled back, it is the one that runs.
 
 No hook and no job runs, and a working database stays on its newer image.
 With --data, the backups from before the next migration are restored too, and

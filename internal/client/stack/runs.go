@@ -159,10 +159,10 @@ func (w *runWaiter) report(h cluster.History, run *cluster.Revision, isNew bool)
 	case run.Phase.Serves():
 		fmt.Fprintf(w.docker.Out(), "Commit %s is deployed.\n", commit)
 		return nil
-	case run.Phase == cluster.Held:
-		text := fmt.Sprintf("commit %s is held: push a correction, or run 'skep stack accept %s'", commit, w.stack)
+	case run.Phase == cluster.Blocked:
+		text := fmt.Sprintf("commit %s is blocked: push a correction, or run 'skep stack accept %s'", commit, w.stack)
 		if !logged {
-			text += revision.RiskLines(run.Held)
+			text += revision.RiskLines(run.Blocked)
 		}
 		return notWorking(text)
 	case run.Failure == nil:

@@ -38,8 +38,8 @@ Nothing in a sealed stack can reach a host, a private address or another stack,
 whoever deploys it. Its clients can build and deploy it, and do its daily work.
 The stack need not exist yet. If it does, its tasks are replaced as in an update.
 
-A door opens one port: --service bank_db:5432 for a service of another stack, or
---address db.example.com:5432 for a machine outside of the swarm.
+To allow connections to one port, use --service bank_db:5432 for a service of
+another stack, or --address db.example.com:5432 for a machine outside of the swarm.
 
 If anything does not fit the seal, the command lists it and changes nothing. That
 includes connections of its running tasks that a new seal would cut.
@@ -50,7 +50,7 @@ and 2 if it was sealed but its new tasks are not ready.`
 
 const unsealLong = `Remove the seal of a stack
 
-Its tasks are replaced as in an update. Clients that are confined to it can no
+Its tasks are replaced as in an update. Clients of only sealed stacks can no
 longer use it, until it is sealed again or you run
 'skep access update NAME --unconfine'. The command names them.`
 
@@ -192,7 +192,7 @@ func printConfined(out io.Writer, st skepapi.SealStatus) {
 		return
 	}
 
-	fmt.Fprintf(out, "These clients are confined, and cannot use the stack until it is sealed again: %s\n", strings.Join(st.Confined, ", "))
+	fmt.Fprintf(out, "These clients have only sealed stacks, and cannot use the stack until it is sealed again: %s\n", strings.Join(st.Confined, ", "))
 	fmt.Fprintln(out, "Without a seal, a client that deploys can reach the nodes and the images of other stacks. To trust one with that:")
 	for _, name := range st.Confined {
 		fmt.Fprintf(out, "  skep access update %s --unconfine\n", name)
@@ -269,7 +269,7 @@ func printSeal(out io.Writer, st skepapi.SealStatus) {
 	}
 	row("Host names", st.HostNames)
 	row("Ports", st.Ports)
-	row("Doors", st.Doors)
+	row("Connections", st.Doors)
 	row("Private addresses", st.Addresses)
 	row("Private registries", st.Registries)
 	row("Images of the nodes", st.Images)

@@ -245,7 +245,7 @@ func (f *sourceFlags) examine(ctx context.Context, d *Deployment, have *revision
 		f.warn(r.String())
 	}
 	if f.Cloned && len(d.Risks) > 0 {
-		f.warn("once the errors are corrected, these risks may hold the commit: remove them too, or accept them then with 'skep stack accept'")
+		f.warn("once the errors are corrected, these risks may block the commit: remove them too, or accept them then with 'skep stack accept'")
 	}
 	return err
 }

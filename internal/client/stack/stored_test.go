@@ -125,7 +125,7 @@ volumes: {data: {}}`)
 	p.swarm.Apply(p, plan)
 	p.write("public/index.html")
 	_, err = p.plan(src)
-	checkWords(t, fmt.Sprint(err), "./public", "would not reach the kept volume")
+	checkWords(t, fmt.Sprint(err), "./public", "would not reach the volume")
 }
 
 func TestACommitCannotChangeASeedUnnoticed(t *testing.T) {
@@ -134,7 +134,7 @@ func TestACommitCannotChangeASeedUnnoticed(t *testing.T) {
 	p.deploy(file + "x-skep: {paths: {./data: seed}}")
 	p.deploy(file)
 	p.write("data/prices.csv=2")
-	p.refuses(file, "would not reach the kept volume app_data")
+	p.refuses(file, "would not reach the volume app_data")
 	if p.deploy(file + "x-skep: {paths: {./data: seed}}").Changes() {
 		t.Error("confirming the seed changes the service")
 	}

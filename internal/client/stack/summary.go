@@ -23,7 +23,7 @@ import (
 func (r *rollout) summarize(ctx context.Context) {
 	now, out, services := r.revision(), r.docker.Out(), r.services()
 	remarks := now.Remarks
-	if r.unchanged || !now.Awaited && now.Phase == cluster.Watching {
+	if r.unchanged || !now.Awaited && now.Phase == cluster.Monitoring {
 		remarks = nil
 	}
 

@@ -25,11 +25,11 @@ func (r *rollout) finish(ctx, unlimited context.Context) error {
 	name := r.plan.Stack
 	err := r.await(ctx, func(now *cluster.Revision) bool { return !now.Phase.UnderWay() || r.detach && allWritten(now) })
 
-	watched := r.revision().Phase == cluster.Watching && r.revision().Awaited && !r.detach
+	watched := r.revision().Phase == cluster.Monitoring && r.revision().Awaited && !r.detach
 	if err == nil && watched && !r.quiet {
-		r.printOnce(r.docker.Out(), "Stack "+name+" runs, and is watched.")
+		r.printOnce(r.docker.Out(), "Stack "+name+" runs, and is being monitored.")
 	}
-	if err == nil && (watched || r.revision().UndoneBy != 0) {
+	if err == nil && (watched || r.revision().RolledBackBy != 0) {
 		ctx = unlimited
 		err = r.await(ctx, func(now *cluster.Revision) bool { return isOver(r.history.Revisions, now) })
 	}
@@ -66,8 +66,8 @@ func allWritten(r *cluster.Revision) bool {
 // isOver reports whether a command has nothing more to wait for: the leader has finished a revision, the watch that its
 // files ask for, and its undo.
 func isOver(h cluster.History, r *cluster.Revision) bool {
-	watched := r.Phase == cluster.Watching && r.Awaited
-	undoing := r.UndoneBy != 0 && h.Get(r.UndoneBy).Phase.UnderWay()
+	watched := r.Phase == cluster.Monitoring && r.Awaited
+	undoing := r.RolledBackBy != 0 && h.Get(r.RolledBackBy).Phase.UnderWay()
 	return !r.Phase.UnderWay() && !watched && !undoing
 }
 
@@ -79,7 +79,7 @@ func (r *rollout) await(ctx context.Context, done func(*cluster.Revision) bool) 
 		return done(r.revision())
 	})
 
-	if now := r.revision(); err == nil && (now.UndoneBy != 0 || now.BackedUp()) {
+	if now := r.revision(); err == nil && (now.RolledBackBy != 0 || now.BackedUp()) {
 		r.readEarlier(ctx)
 	}
 
@@ -145,9 +145,9 @@ func (r *rollout) verdict(waitErr error) error {
 		return notWorking("another client has changed the stack meanwhile: see 'skep stack history " + name + "'")
 	case now.SiteDown:
 		return siteDown(now)
-	case now.Phase == cluster.Held:
-		return fmt.Errorf("revision %d is held, because of these risks:%s\nCorrect that, or run 'skep stack accept %s'",
-			now.Number, revision.RiskLines(now.Held), name)
+	case now.Phase == cluster.Blocked:
+		return fmt.Errorf("revision %d is blocked by these risks:%s\nCorrect that, or run 'skep stack accept %s'",
+			now.Number, revision.RiskLines(now.Blocked), name)
 	}
 	return nil
 }
@@ -168,7 +168,7 @@ func failureText(h cluster.History, r *cluster.Revision) string {
 func (r *rollout) explainTimeout() string {
 	now := r.revision()
 	if now.Phase == cluster.BackingUp && now.Waits != "" {
-		return fmt.Sprintf("%v: it waits for %s\nIf the backup keeps failing, the revision is held, and 'skep stack accept %s' migrates without it",
+		return fmt.Sprintf("%v: it waits for %s\nIf the backup keeps failing, the revision is blocked, and 'skep stack accept %s' migrates without it",
 			errTimeout, now.Waits, now.Stack)
 	}
 	if now.Waits != "" {

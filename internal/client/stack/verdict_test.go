@@ -47,7 +47,7 @@ func exitCodeOf(err error) int {
 func TestTheEndOfARevisionDecidesTheExitCode(t *testing.T) {
 	failed := func(code cluster.FailureCode, undoneBy int) *cluster.Revision {
 		failure := &cluster.Failure{Code: code, Detail: "the detail", Output: "the output"}
-		return &cluster.Revision{Number: 1, Phase: cluster.Failed, Failure: failure, UndoneBy: undoneBy}
+		return &cluster.Revision{Number: 1, Phase: cluster.Failed, Failure: failure, RolledBackBy: undoneBy}
 	}
 	undo := func(phase cluster.Phase) *cluster.Revision {
 		return &cluster.Revision{Number: 2, BackTo: 7, Phase: phase}
@@ -60,9 +60,9 @@ func TestTheEndOfARevisionDecidesTheExitCode(t *testing.T) {
 		words   string
 	}{
 		"it serves":                       {answers{{{Number: 1, Phase: cluster.Checking}}, {{Number: 1, Phase: cluster.Served}}}, 0, "serves"},
-		"it is watched in the background": {answers{{{Number: 1, Phase: cluster.Watching}}, {failed(cluster.FailedWatch, 0)}}, 0, "serves"},
+		"it is watched in the background": {answers{{{Number: 1, Phase: cluster.Monitoring}}, {failed(cluster.FailedRegression, 0)}}, 0, "serves"},
 		"its files ask for a watch": {
-			answers{{{Number: 1, Phase: cluster.Watching, Awaited: true}}, {failed(cluster.FailedWatch, 0)}}, exitcode.NotWorking, "the detail",
+			answers{{{Number: 1, Phase: cluster.Monitoring, Awaited: true}}, {failed(cluster.FailedRegression, 0)}}, exitcode.NotWorking, "the detail",
 		},
 		"it is undone": {
 			answers{{failed(cluster.FailedCheck, 2), undo(cluster.Starting)}, {failed(cluster.FailedCheck, 2), undo(cluster.Starting)},
@@ -71,7 +71,7 @@ func TestTheEndOfARevisionDecidesTheExitCode(t *testing.T) {
 		},
 		"it does not start": {answers{{failed(cluster.FailedStart, 0)}}, exitcode.NotWorking, "the output"},
 		"it is refused":     {answers{{failed(cluster.FailedRefused, 0)}}, 1, "the detail"},
-		"it is held":        {answers{{{Number: 1, Phase: cluster.Held}}}, 1, "skep stack accept app"},
+		"it is held":        {answers{{{Number: 1, Phase: cluster.Blocked}}}, 1, "skep stack accept app"},
 		"it is superseded":  {answers{{{Number: 1, Phase: cluster.Superseded}}}, exitcode.NotWorking, "another client has changed"},
 		"it takes too long": {answers{{{Number: 1, Phase: cluster.BackingUp, Waits: "a backup"}}}, exitcode.NotWorking, "it waits for a backup"},
 	} {

@@ -15,7 +15,7 @@ import (
 // visitedRevision is the JSON of a revision, with the result of its first visit.
 type visitedRevision struct {
 	*cluster.Revision
-	Visit *reach.Result `json:",omitempty"`
+	ClientCheck *reach.Result `json:",omitempty"`
 }
 
 // visitNewSite requests the first URL whose host name the stack has not served before. It returns nil if there is none,

@@ -46,7 +46,7 @@ const (
 	Deploying  State = "deploying"
 	Served     State = "served"
 	Failed     State = "failed"
-	Held       State = "held"
+	Blocked    State = "blocked"
 	Cancelled  State = "cancelled"
 	Superseded State = "superseded"
 	// OverLimit means that its branch has no preview, because its stack has as many as it may.
@@ -62,7 +62,7 @@ func StateOf(r *cluster.Revision) State {
 		return Cancelled
 	case r.Phase.Serves():
 		return Served
-	case r.Phase.Ended(), r.Phase == cluster.Held:
+	case r.Phase.Ended(), r.Phase == cluster.Blocked:
 		return State(r.Phase)
 	}
 
@@ -73,7 +73,7 @@ var states = map[State]struct{ github, gitlab, description string }{
 	Deploying: {"pending", "running", "Deploying to %s"},
 	Served:    {"success", "success", "Deployed to %s"},
 	Failed:    {"failure", "failed", "Failed. See: skep stack history --log %s"},
-	Held:      {"failure", "failed", "Held until its risks are accepted. See: skep stack history %s"},
+	Blocked:   {"failure", "failed", "Blocked until its risks are accepted. See: skep stack history %s"},
 	Cancelled: {"error", "canceled", "The deploy to %s was cancelled"},
 	// GitHub has no neutral state: "error" is red, and "pending" would never end.
 	Superseded: {"success", "canceled", "Skipped: a newer deploy to %s has superseded this one"},

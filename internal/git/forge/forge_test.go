@@ -39,7 +39,7 @@ func TestStatusesFitTheAPIs(t *testing.T) {
 		}))
 		defer server.Close()
 		f := &cluster.StackFollow{FollowSpec: cluster.FollowSpec{URL: "git@127.0.0.1:team/shop.git", Forge: kind, ForgeURL: server.URL}, Token: "token"}
-		for i, outcome := range []State{Deploying, Served, Failed, Superseded, Held, Cancelled} {
+		for i, outcome := range []State{Deploying, Served, Failed, Superseded, Blocked, Cancelled} {
 			if err := Send(t.Context(), f, Status{Stack: stack, Commit: "abc", State: outcome}); err != nil {
 				t.Errorf("%s, %s: %v", kind, outcome, err)
 			} else if state := <-got; state != "skep/"+stack+" "+api.states[i] {

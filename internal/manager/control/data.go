@@ -128,7 +128,7 @@ func dataWarnings(v store.View, spec *swarm.ServiceSpec) (warnings []string) {
 		}
 		for _, u := range slot.FirstUses(v, old) {
 			if u.Keep && u.Writes && u.Volume != nil && u.Volume.Replica == nil && !mounts(u.Name) {
-				add("it no longer mounts the kept volume %s, which has its data of %s. The volume stays", u.Name, u.Target)
+				add("it no longer mounts the volume %s, which has its data of %s. The volume stays", u.Name, u.Target)
 			}
 			// The only replica has had the volume, and further ones will have others of that name.
 			if u.Own && u.Volume != nil && u.Volume.Home != "" && s.Options().KeepData == nil && len(v.Nodes()) > 1 &&

@@ -69,7 +69,7 @@ func TestASpecThatLeavesKeptDataBehindGetsAWarning(t *testing.T) {
 	s.Write(store.PutVolume(left))
 	for _, c := range []struct{ name, stack, image, volume, want string }{
 		{name: "db", volume: "dbdata"},
-		{name: "db", volume: "other", want: "no longer mounts the kept volume dbdata"},
+		{name: "db", volume: "other", want: "no longer mounts the volume dbdata"},
 		{name: "shop_redis", stack: "shop", image: "redis:7", want: "skep volume rename left shop_redis.1-data-"},
 		{name: "store_cache", stack: "store", image: "redis", want: "removed service shop_cache"},
 		{name: "shop_cache", stack: "shop", image: "redis"},

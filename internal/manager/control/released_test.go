@@ -45,6 +45,9 @@ func TestLabelsOfReleasesAreAccepted(t *testing.T) {
 		case "service":
 			addWhatLabelNeeds(&spec, name)
 			spec.Labels[name] = value
+			if name == "skep.http.login" { // the changelog says that no published port may bypass it
+				spec.EndpointSpec = nil
+			}
 			_, err = a.Services.Create(t.Context(), spec, ServiceOptions{})
 		case "task":
 			spec.TaskTemplate.ContainerSpec.Labels = labels

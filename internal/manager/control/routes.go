@@ -24,7 +24,7 @@ func (d *draft) checkRoutes() {
 	d.checkGatewayPortsFree()
 	d.checkDashboardNames()
 	d.checkHostLabels()
-	d.checkLoginBypass()
+	checkLoginBypass(d)
 	if _, named := d.spec.Labels[labels.HTTPHost]; !named {
 		routed := route.Wanted(d.spec.Labels) && len(route.Parse(d.spec.Name, d.spec.Labels).Routers) > 0
 		for _, name := range slices.Sorted(maps.Keys(d.spec.Labels)) {
@@ -44,7 +44,7 @@ func (d *draft) checkRoutes() {
 }
 
 // checkLoginBypass refuses to publish a port that the gateway serves only after a login, unless its clients are named.
-func (d *draft) checkLoginBypass() {
+func checkLoginBypass(d *draft) {
 	if o := d.options(); len(o.HTTPLogin) == 0 || len(o.PublishSources) > 0 {
 		return
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
-// CheckLimit is how long a task that is ready may fail the site check. With the undo, it fits into the time for which
+// CheckLimit is how long a task that is ready may fail the readiness check. With the undo, it fits into the time for which
 // the gateway holds requests during an update.
 const CheckLimit = time.Minute
 
@@ -70,7 +70,7 @@ func (l *Admission) Run(ctx context.Context) error {
 	}.Run(ctx)
 }
 
-// awaitsCheck reports whether a task lacks only the site check. One that another update has overtaken is left to that.
+// awaitsCheck reports whether a task lacks only the readiness check. One that another update has overtaken is left to that.
 func awaitsCheck(v store.View, t *cluster.Task) bool {
 	if t == nil || !t.Unchecked || !t.Active() || !t.Status.Serving {
 		return false
@@ -171,6 +171,6 @@ func (l *Admission) write(ctx context.Context, taskID string, unchecked bool, fa
 		return []store.Change{store.UpdateTask(&next)}, nil
 	})
 	if err != nil && reconcile.Sleep(ctx, time.Second) { // the work starts again as soon as it returns
-		l.Log.Warn("cannot record the site check", "task", taskID, "err", err)
+		l.Log.Warn("cannot record the readiness check", "task", taskID, "err", err)
 	}
 }

@@ -148,7 +148,7 @@ func dnsObstacle(v store.View, s cluster.DNSSettings, name string) string {
 		if mayProve(v, v.Service(id).Spec.Labels, name) {
 			return ""
 		}
-		reason = "a limited client has written the service, and its grant does not list the name (skep access update --host-name-add)"
+		reason = "a limited client has written the service, and its access does not list the name (skep access update --host-name-add)"
 	}
 	return reason
 }

@@ -50,7 +50,7 @@ func listenAdvice(addr netip.Addr) string {
 		"if it takes the address from its host name, as Next.js does, set the variable HOSTNAME=0.0.0.0", addr)
 }
 
-// Limit returns how long a task that is ready may fail the site check with this answer.
+// Limit returns how long a task that is ready may fail the readiness check with this answer.
 func (a Answer) Limit() time.Duration {
 	switch {
 	case !a.Listener.IsValid():

@@ -97,7 +97,7 @@ func TestADeployThatServesEndsTheFailureOfAQuietSite(t *testing.T) {
 	}
 	served := &cluster.Revision{Stack: "shop", Number: 1, Applied: true}
 	served.Enter(cluster.Waiting, at(3))
-	served.Enter(cluster.Watching, at(4))
+	served.Enter(cluster.Monitoring, at(4))
 	state.apply(store.Stacks.Create(&cluster.Stack{Name: "shop", Oldest: 1, Revision: 1}), store.Revisions.Create(served))
 	fails := func() bool { return r.failure(state.View(), s, "", at(9)) != "" }
 	if !fails() {

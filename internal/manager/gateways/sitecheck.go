@@ -38,7 +38,7 @@ const (
 	Works
 )
 
-// Answer is what the site check has found at a task.
+// Answer is what the readiness check has found at a task.
 type Answer struct {
 	URL  string
 	Port uint16 // of the task; 0 if it is not known
@@ -193,7 +193,7 @@ func (a *API) checkTask(ctx context.Context, v store.View, t *cluster.Task) (Ans
 	return answer, nil
 }
 
-// CheckSite runs the site check at one of the tasks that have visitors. An error other than ErrNoCheck may pass.
+// CheckSite runs the readiness check at one of the tasks that have visitors. An error other than ErrNoCheck may pass.
 func (a *API) CheckSite(ctx context.Context, serviceID string) (Answer, error) {
 	v := a.calls.Store.View()
 	tasks := servingTasks(v, serviceID)

@@ -141,9 +141,9 @@ func (l *Ledger) runValues(r *cluster.Revision) {
 	l.Stack.Running = r.Order.Values
 }
 
-// shareValues gives the held revision the values that r changes, so that it does not bring the former ones back.
+// shareValues gives the blocked revision the values that r changes, so that it does not bring the former ones back.
 func (l *Ledger) shareValues(r *cluster.Revision) {
-	held := l.History.Find(func(x *cluster.Revision) bool { return x.Phase == cluster.Held })
+	held := l.History.Find(func(x *cluster.Revision) bool { return x.Phase == cluster.Blocked })
 	if held.Number == 0 {
 		return
 	}

@@ -25,7 +25,7 @@ import (
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-// The restore check starts the newest backups of a stack in a temporary closed copy. The swarm runs one at a time.
+// The restore check starts the newest backups of a stack in a temporary isolated copy. The swarm runs one at a time.
 
 const (
 	checkEvery = 7 * 24 * time.Hour

@@ -23,7 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/specs/references"
 )
 
-// temporary says why the leader itself submits a closed copy. It is zero for the submission of a client.
+// temporary says why the leader itself submits an isolated copy. It is zero for the submission of a client.
 type temporary struct {
 	cluster.TemporaryCopy
 	// cleans and nodes are those of cluster.DataCopy.
@@ -56,7 +56,7 @@ func (d *draft) closedCopy(l *Ledger, from *source) error {
 		return err
 	}
 	if len(content.Stack.Services) == 0 {
-		return errs.Conflictf("no service of %s can run in a closed copy: %s", from.Stack.Name, strings.Join(d.taken.notes, "; "))
+		return errs.Conflictf("no service of %s can run in an isolated copy: %s", from.Stack.Name, strings.Join(d.taken.notes, "; "))
 	}
 
 	data, err := d.planData(from, specsOf(content.Stack))
@@ -77,7 +77,7 @@ func (d *draft) closedCopy(l *Ledger, from *source) error {
 	return d.take(from, content)
 }
 
-// closedRecord returns the seal and the values for a closed copy of a source.
+// closedRecord returns the seal and the values for an isolated copy of a source.
 func closedRecord(l *Ledger, from *source, t temporary) *cluster.Stack {
 	limits, running := cmp.Or(from.Stack.Seal, DefaultSeal(l.v)), from.Stack.Running
 	record := &cluster.Stack{
@@ -109,7 +109,7 @@ func lastBackupTime(v store.View, stack string, until time.Time) (last time.Time
 	return cmp.Or(last, until)
 }
 
-// closedStack returns a stored stack of a source as that of a closed copy, with notes about what it lacks.
+// closedStack returns a stored stack of a source as that of an isolated copy, with notes about what it lacks.
 func closedStack(from *source, stored *compose.Stack, name string) (*compose.Stack, []string, error) {
 	stack, notes := runnableWhenClosed(from, stored)
 
@@ -174,7 +174,7 @@ func specsOf(stack *compose.Stack) (specs []*swarm.ServiceSpec) {
 	return specs
 }
 
-// reduceToCheck leaves running the services of a closed copy that get a backup, and those that they depend on.
+// reduceToCheck leaves running the services of an isolated copy that get a backup, and those that they depend on.
 func reduceToCheck(from *source, stack *compose.Stack, data *volumes.CopyPlan, notes []string) error {
 	isChecked := func(s *compose.Service) bool {
 		live := from.v.ServiceByName(compose.ServiceName(from.Stack.Name, s.Name))
@@ -183,7 +183,7 @@ func reduceToCheck(from *source, stack *compose.Stack, data *volumes.CopyPlan, n
 		return stackcopy.Runs(s) && live != nil && wantsCheck(from.v, live) && slices.ContainsFunc(data.Pairs, getsBackup)
 	}
 	if !slices.ContainsFunc(stack.Services, func(s compose.Service) bool { return isChecked(&s) }) {
-		reason := "no service of " + from.Stack.Name + " that has a backup can run in a closed copy"
+		reason := "no service of " + from.Stack.Name + " that has a backup can run in an isolated copy"
 		return errs.Conflictf("%s", strings.Join(append([]string{reason}, notes...), "; "))
 	}
 
@@ -192,7 +192,7 @@ func reduceToCheck(from *source, stack *compose.Stack, data *volumes.CopyPlan, n
 	return nil
 }
 
-// reduceToPrepare leaves running the databases of a closed copy and what its cleaning jobs depend on, and adds these jobs.
+// reduceToPrepare leaves running the databases of an isolated copy and what its cleaning jobs depend on, and adds these jobs.
 func reduceToPrepare(from *source, stack *compose.Stack, data *volumes.CopyPlan, cleans bool) error {
 	cleaners := map[int]*cluster.Service{}
 	awaited := map[string]bool{}
@@ -200,7 +200,7 @@ func reduceToPrepare(from *source, stack *compose.Stack, data *volumes.CopyPlan,
 	for _, live := range filter(from.cleaners(), func(*cluster.Service) bool { return cleans }) {
 		at := slices.IndexFunc(stack.Services, func(s compose.Service) bool { return compose.ServiceName(from.Stack.Name, s.Name) == live.Spec.Name })
 		if at < 0 {
-			return errs.Conflictf("the service %s, which cleans the data, cannot run in a closed copy", live.Spec.Name)
+			return errs.Conflictf("the service %s, which cleans the data, cannot run in an isolated copy", live.Spec.Name)
 		}
 
 		cleaners[at] = live

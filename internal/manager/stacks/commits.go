@@ -82,7 +82,7 @@ func (l *Ledger) QueueCommit(r cluster.Revision) {
 	}
 
 	// A revision that is held with changes of others to undo stays until this one is built, and takes them over.
-	if held := l.History.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Held }); held.Number != 0 && len(held.Order.Before) == 0 {
+	if held := l.History.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Blocked }); held.Number != 0 && len(held.Order.Before) == 0 {
 		l.supersede(l.Edit(held.Number), nil)
 	}
 

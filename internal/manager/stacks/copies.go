@@ -21,7 +21,7 @@ import (
 )
 
 // A copy is a revision with a cluster.DataCopy. That of an existing stack is a restart, that of a new one has the content of
-// a closed copy, and that of a preview is its first commit. This file plans them, and copying.go has their steps.
+// an isolated copy, and that of a preview is its first commit. This file plans them, and copying.go has their steps.
 
 // copyInto plans a submission with the cause cluster.ByCopy.
 func (d *draft) copyInto(l *Ledger, from *source) error {
@@ -34,13 +34,13 @@ func (d *draft) copyInto(l *Ledger, from *source) error {
 	case !isVacant(l.v, l.Stack):
 		return errs.Conflictf("the stack %s has no services, but settings or volumes: deploy it first, or choose another name", d.Stack)
 	case d.Rights != nil && d.Rights.Scoped():
-		return errs.Deniedf("the stack %s does not exist, and only a client of the whole swarm can make a closed copy", d.Stack)
+		return errs.Deniedf("the stack %s does not exist, and only a client of the whole swarm can make an isolated copy", d.Stack)
 	}
 
 	return d.closedCopy(l, from)
 }
 
-// isVacant reports whether a closed copy may take the name of a stack: nothing has it, or only such a copy has had it.
+// isVacant reports whether an isolated copy may take the name of a stack: nothing has it, or only such a copy has had it.
 func isVacant(v store.View, s *cluster.Stack) bool {
 	if s.IsClosed() {
 		return len(servicesOf(v, s.Name)) == 0 && s.Temporary == nil
@@ -85,7 +85,7 @@ func (d *draft) planData(from *source, specs []*swarm.ServiceSpec) (*volumes.Cop
 		return nil, err
 	}
 
-	// A closed copy that is given further was cleaned when it was made.
+	// An isolated copy that is given further was cleaned when it was made.
 	if d.temporary.For == "" && len(data.Pairs) > 0 {
 		c.Cleans = len(from.cleaners()) > 0 && !from.Stack.IsClosed()
 		if c.Cleans || slices.ContainsFunc(data.Pairs, volumes.VolumePair.IsDump) {
@@ -108,7 +108,7 @@ func (d *draft) planData(from *source, specs []*swarm.ServiceSpec) (*volumes.Cop
 			return nil, err
 		}
 		if len(data.Pairs) < all {
-			data.Notes = append(data.Notes, "the data is prepared in a closed copy, which has no jobs")
+			data.Notes = append(data.Notes, "the data is prepared in an isolated copy, which has no jobs")
 			data.Notes = append(data.Notes, notes...)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-// Data that must be cleaned or loaded first goes through a temporary closed copy, so that nothing else can read it before.
+// Data that must be cleaned or loaded first goes through a temporary isolated copy, so that nothing else can read it before.
 
 type (
 	// makeTemporary submits the stack that cluster.DataCopy.Via names.

@@ -10,7 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
-// Accept accepts the risks of the held revision of a stack, which then goes on.
+// Accept accepts the risks of the blocked revision of a stack, which then goes on.
 func (a *API) Accept(ctx context.Context, c cluster.StackCall[struct{}]) (*cluster.Revision, error) {
 	return calls.Ask(ctx, a.calls, "stack.accept", c, a.accept)
 }
@@ -18,7 +18,7 @@ func (a *API) Accept(ctx context.Context, c cluster.StackCall[struct{}]) (*clust
 func (a *API) accept(ctx context.Context, c cluster.StackCall[struct{}]) (accepted *cluster.Revision, err error) {
 	err = a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		l := NewLedger(time.Now(), v, c.Stack)
-		held := l.History.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Held })
+		held := l.History.Find(func(r *cluster.Revision) bool { return r.Phase == cluster.Blocked })
 		if held.Number == 0 || !held.OwnedBy(c.Rights) {
 			return nil, errs.NotFoundf("the stack %.255s has nothing to accept", c.Stack)
 		}
@@ -30,7 +30,7 @@ func (a *API) accept(ctx context.Context, c cluster.StackCall[struct{}]) (accept
 		}
 
 		r := l.Edit(held.Number)
-		r.Accepted = append(r.Accepted, r.Held...)
+		r.Accepted = append(r.Accepted, r.Blocked...)
 		l.begin(r)
 		accepted = r.ShownTo(c.Rights)
 

@@ -59,7 +59,7 @@ func offeredHost[T any](v store.View, c cluster.StackCall[T]) (host, reason stri
 	allow := "skep stack seal " + c.Stack + " --host-name " + host
 	switch {
 	case own.ClosedCopy:
-		return "", "it is a closed copy"
+		return "", "it is an isolated copy"
 	case own.NoDefaultHost:
 		return "", "an admin has removed its default host name from its seal. An admin allows it again with: " + allow
 	case isAddress && !byAdmin:

@@ -53,13 +53,13 @@ func bindDoor(v store.View, stack string, d cluster.Door) (cluster.Door, error) 
 	case s == nil || s.Spec.Name != d.Service:
 		return d, errs.NotFoundf("service %.255s not found: write its full name, as 'skep service ls' shows it", d.Service)
 	case strings.HasPrefix(d.Service, stack+"_"):
-		return d, errs.Invalidf("the service %s is inside the stack %s, and needs no door", d.Service, stack)
+		return d, errs.Invalidf("the service %s is inside the stack %s, which reaches it already", d.Service, stack)
 	}
 	networks := slices.DeleteFunc(slices.Clone(v.Networks()), func(n *cluster.Network) bool {
 		return !n.Overlay() || n.Spec.Ingress || n.PendingDelete || !store.Joins(s.Spec, n)
 	})
 	if len(networks) == 0 {
-		return d, errs.Invalidf("the service %s is in no overlay network, so no door can lead to it", d.Service)
+		return d, errs.Invalidf("the service %s is in no overlay network, so no sealed stack can connect to it", d.Service)
 	}
 	members := func(n *cluster.Network, services []*cluster.Service) int {
 		return len(slices.DeleteFunc(slices.Clone(services), func(s *cluster.Service) bool { return !store.Joins(s.Spec, n) }))
@@ -101,13 +101,13 @@ func sealWarnings(v store.View, stack string, seal *cluster.Seal) (all []string)
 		}
 	}
 	for _, d := range closedDoors(v, seal) {
-		all = append(all, fmt.Sprintf("the door to %s is closed, because that service was removed or has left its network. To open it to "+
+		all = append(all, fmt.Sprintf("the allowed connection to %s is closed, because that service was removed or has left its network. To open it to "+
 			"the service that has this name now, run '%s'", d, advice.OpenCommand(stack, d)))
 	}
 	for _, id := range seal.DoorNetworks() {
 		n := v.Network(id)
 		if n != nil && slices.ContainsFunc(servicesOf(v, stack), func(s *cluster.Service) bool { return store.Joins(s.Spec, n) }) {
-			all = append(all, fmt.Sprintf("a door replaces the network %s in the services of the stack. Remove that network from its Compose "+
+			all = append(all, fmt.Sprintf("an allowed connection replaces the network %s in the services of the stack. Remove that network from its Compose "+
 				"file before the next deploy", n.Spec.Name))
 		}
 	}
@@ -133,10 +133,10 @@ func doorWarnings(v store.View, stack string, rights *cluster.ClientRights) (all
 			}
 
 			if rights.HasStack(guest) {
-				all = append(all, fmt.Sprintf("the stack %s loses its door to %s. After the next deploy, an admin opens it again with '%s'",
+				all = append(all, fmt.Sprintf("the stack %s loses its connection to %s. After the next deploy, an admin opens it again with '%s'",
 					guest, d, advice.OpenCommand(guest, d)))
 			} else {
-				all = append(all, fmt.Sprintf("another stack loses its door to %s. After the next deploy, an admin has to open it again", d))
+				all = append(all, fmt.Sprintf("another stack loses its connection to %s. After the next deploy, an admin has to open it again", d))
 			}
 		}
 	}

@@ -92,7 +92,7 @@ func (d *driver) run(ctx context.Context) {
 
 		wake, wait := objects, min(max(time.Since(d.since)/100, minInterval), maxInterval)
 		switch r.Phase {
-		case cluster.Watching:
+		case cluster.Monitoring:
 			wake, wait = nil, watchInterval
 		case cluster.Waiting, cluster.BackingUp: // these may take hours, and each step makes a plan
 			wait = 2 * maxInterval
@@ -170,7 +170,7 @@ func (d *driver) facts(l *Ledger, r *cluster.Revision) facts {
 	if config := store.Configs.Get(v, r.ConfigID); config != nil {
 		f.content = d.API.contents.get(config)
 	}
-	if r.Phase == cluster.Watching {
+	if r.Phase == cluster.Monitoring {
 		return f
 	}
 

@@ -42,7 +42,7 @@ func (d *draft) keep(live *cluster.Revision) error {
 	case d.have.Record.Preview != nil:
 		return errs.Conflictf("the stack %s is a preview, whose data goes with its branch", d.Stack)
 	case d.have.Record.IsClosed():
-		return errs.Conflictf("the stack %s is a closed copy, which has no backups", d.Stack)
+		return errs.Conflictf("the stack %s is an isolated copy, which has no backups", d.Stack)
 	}
 	if err := store.RequireFormat(d.v, cluster.CurrentFormat, "keeping a database"); err != nil {
 		return errs.Conflictf("%v", err)

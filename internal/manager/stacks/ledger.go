@@ -133,8 +133,8 @@ func (l *Ledger) begin(r *cluster.Revision) {
 
 // supersede ends a revision for a later one, which may be nil.
 func (l *Ledger) supersede(r, by *cluster.Revision) {
-	if r.Phase == cluster.Watching {
-		r.Remarks = append(r.Remarks, "its watch has ended with the next revision")
+	if r.Phase == cluster.Monitoring {
+		r.Remarks = append(r.Remarks, "its monitoring has ended with the next revision")
 		r.Enter(cluster.Served, l.Now)
 		return
 	}
@@ -149,9 +149,9 @@ func (l *Ledger) supersede(r, by *cluster.Revision) {
 	r.Enter(cluster.Superseded, l.Now)
 }
 
-// supersedeHeld ends the held revision before r, if there is one.
+// supersedeHeld ends the blocked revision before r, if there is one.
 func (l *Ledger) supersedeHeld(r *cluster.Revision) {
-	held := l.History.Find(func(x *cluster.Revision) bool { return x.Phase == cluster.Held && x != r })
+	held := l.History.Find(func(x *cluster.Revision) bool { return x.Phase == cluster.Blocked && x != r })
 	if held.Number != 0 {
 		l.supersede(l.Edit(held.Number), r)
 	}
@@ -170,7 +170,7 @@ func (l *Ledger) postpone(waits func(cluster.Phase) bool) {
 }
 
 // awaitsTurn reports whether a revision in a phase may still run after an undo or a restart.
-func awaitsTurn(p cluster.Phase) bool { return p.Unbuilt() || p == cluster.Held }
+func awaitsTurn(p cluster.Phase) bool { return p.Unbuilt() || p == cluster.Blocked }
 
 // dropContents removes the configs of all but the last cluster.MaxContents contents. Those that the live revision, the
 // last that served or an open one needs outlast any number of failures.

@@ -35,7 +35,7 @@ type Loop struct {
 	// Tail returns the last lines of a task's log, or "". It may be nil.
 	Tail     func(ctx context.Context, task string) string
 	Problems func(time.Time, store.View) []skepapi.ProblemStatus
-	// LoadDump loads a dump into a service of a closed copy. output is the end of what a failed command has written.
+	// LoadDump loads a dump into a service of an isolated copy. output is the end of what a failed command has written.
 	LoadDump func(ctx context.Context, serviceID, dumpID string) (output string, _ error)
 	Health   *health.Board
 	Log      *slog.Logger
@@ -165,9 +165,9 @@ func (l *Loop) report(now time.Time, histories map[string]cluster.History) {
 		}
 
 		r, undone := h.Trouble(), cmp.Or(store.Stacks.Get(l.Store.View(), name), &cluster.Stack{}).Undone
-		partial := r.Applied && r.UndoneBy == 0 && slices.ContainsFunc(r.Writes, func(w cluster.ServiceWrite) bool { return !w.Done })
+		partial := r.Applied && r.RolledBackBy == 0 && slices.ContainsFunc(r.Writes, func(w cluster.ServiceWrite) bool { return !w.Done })
 		switch {
-		case r.Phase == cluster.Held && r.Build == nil:
+		case r.Phase == cluster.Blocked && r.Build == nil:
 			held[name] = describe(r)
 		case r.Phase == cluster.Failed && r.ConfigID != "" && (now.Sub(r.Settled()) < failureAge || partial) && !replaced(h, r):
 			failed[name] = describe(r)
@@ -188,5 +188,5 @@ func (l *Loop) report(now time.Time, histories map[string]cluster.History) {
 // replaced reports whether a user's next attempt after a failed revision is under way.
 func replaced(h cluster.History, failed *cluster.Revision) bool {
 	current := h.Current()
-	return current.Number > failed.Number && current.Cause != cluster.ByUndo && current.Cause != cluster.ByRestart
+	return current.Number > failed.Number && current.Cause != cluster.ByAutoRollback && current.Cause != cluster.ByRestart
 }

@@ -105,7 +105,7 @@ func advance(l *Ledger, f facts) []operation {
 		}
 	case cluster.Checking:
 		s.check()
-	case cluster.Watching:
+	case cluster.Monitoring:
 		s.watch()
 	}
 
@@ -143,9 +143,9 @@ func (s *step) interrupted() bool {
 	removed := r.ConfigID != "" && store.Configs.Get(s.v, r.ConfigID) == nil
 
 	switch {
-	case removed, s.Stack.Removing, s.v.Cluster().Recovery != nil && r.Phase == cluster.Watching:
+	case removed, s.Stack.Removing, s.v.Cluster().Recovery != nil && r.Phase == cluster.Monitoring:
 		s.supersede(r, nil)
-	case r.Phase == cluster.Watching:
+	case r.Phase == cluster.Monitoring:
 		return false
 	case s.v.Cluster().Recovery != nil: // its migration may be the reason for the restore
 		s.failWith(cluster.Failure{

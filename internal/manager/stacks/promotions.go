@@ -69,7 +69,7 @@ func (d *draft) checkPromotion(from *source, live *cluster.Revision) error {
 
 	switch {
 	case from.Stack.IsDisposable(), to.IsDisposable():
-		return errs.Conflictf("a preview or a closed copy cannot be part of a promotion, since it runs without schedules and backups")
+		return errs.Conflictf("a preview or an isolated copy cannot be part of a promotion, since it runs without schedules and backups")
 	case len(d.have.Services) == 0 && store.Stacks.Get(d.v, d.Stack) == nil:
 		return errs.NotFoundf("nothing found in stack: %s. To begin it with a promotion, store its values with 'skep stack set %[1]s'", d.Stack)
 	case from.have.Content(live.ConfigID) == nil:

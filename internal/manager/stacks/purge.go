@@ -104,7 +104,7 @@ func planPurge(v store.View, c cluster.StackCall[skepapi.PurgeRequest]) (plan sk
 		plan.Backup = s.Purge.Backup
 		return plan, nil
 	}
-	if !c.Body.NoBackup && !s.IsClosed() { // the values of a closed copy are those of its source
+	if !c.Body.NoBackup && !s.IsClosed() { // the values of an isolated copy are those of its source
 		plan.Target = writableTarget(v)
 	}
 	plan.LosesValues = plan.Target == "" && s.HasValues() && !s.IsClosed()

@@ -69,7 +69,7 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 // inventoryOf describes the record of a stack, which need not exist.
 func inventoryOf(v store.View, name string, rights *cluster.ClientRights) skepapi.StackInventory {
 	s := store.Stacks.Get(v, name)
-	if s == nil || s.IsClosed() { // the record of a closed copy goes with its volumes
+	if s == nil || s.IsClosed() { // the record of an isolated copy goes with its volumes
 		s = &cluster.Stack{}
 	}
 

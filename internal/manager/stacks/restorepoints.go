@@ -68,8 +68,8 @@ func (s *step) backUp() {
 			s.apply(p)
 		}
 	case waited >= backupWait && !running: // a large backup may take longer
-		r.Held = missing
-		r.Enter(cluster.Held, s.Now)
+		r.Blocked = missing
+		r.Enter(cluster.Blocked, s.Now)
 	}
 }
 

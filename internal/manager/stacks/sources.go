@@ -76,7 +76,7 @@ func newSource(ctx context.Context, a *API, l *Ledger, to string) *source {
 // contentAt returns the content that served at a time if it is kept, and otherwise the live one.
 func (s *source) contentAt(at time.Time) (*revision.Content, error) {
 	then := s.History.Find(func(r *cluster.Revision) bool {
-		return r.HasServed() && !cmp.Or(r.Entered(cluster.Watching), r.Entered(cluster.Served)).After(at)
+		return r.HasServed() && !cmp.Or(r.Entered(cluster.Monitoring), r.Entered(cluster.Served)).After(at)
 	})
 
 	content := cmp.Or(s.have.Content(then.ConfigID), s.have.Content(s.have.LiveID))
@@ -150,7 +150,7 @@ func (s *source) logins(stack *compose.Stack) map[string]string {
 // takeover is what a draft gets from its source, besides the revision.
 type takeover struct {
 	from cluster.RevisionRef
-	// closed is the record of a new closed copy, or nil.
+	// closed is the record of a new isolated copy, or nil.
 	closed *cluster.Stack
 	// images are those that a sealed stack may run from now on.
 	images []string

@@ -26,7 +26,7 @@ func wanted(r *cluster.Revision, content *revision.Content) (names []string) {
 
 	for _, s := range content.Stack.Services {
 		name := s.Spec.Name
-		concerned := r.Cause != cluster.ByUndo && !r.Order.OnlyValues || slices.Contains(r.Order.Only, name)
+		concerned := r.Cause != cluster.ByAutoRollback && !r.Order.OnlyValues || slices.Contains(r.Order.Only, name)
 		if r.Order.Edit != nil {
 			concerned = name == r.Order.Edit.Spec.Name
 		}

@@ -184,7 +184,7 @@ func (d *draft) submit(l *Ledger, answer skepapi.Plan) (*cluster.Revision, error
 	}
 	l.write(notePromotion(l, r)...)
 
-	r.Held = slices.DeleteFunc(cluster.OpenRisks(answer.Risks, r.Accepted), func(risk cluster.Risk) bool {
+	r.Blocked = slices.DeleteFunc(cluster.OpenRisks(answer.Risks, r.Accepted), func(risk cluster.Risk) bool {
 		holds := l.holds(r, risk)
 		if !holds {
 			warn(r, risk.String())
@@ -192,23 +192,23 @@ func (d *draft) submit(l *Ledger, answer skepapi.Plan) (*cluster.Revision, error
 		return !holds
 	})
 
-	if d.Body.Keep && len(r.Held) > 0 { // the setting must not be stored before the restart is certain
-		return nil, errs.Conflictf("nothing was changed, because of these risks:%s", revision.RiskLines(r.Held))
+	if d.Body.Keep && len(r.Blocked) > 0 { // the setting must not be stored before the restart is certain
+		return nil, errs.Conflictf("nothing was changed, because of these risks:%s", revision.RiskLines(r.Blocked))
 	}
 	if err := d.storeKept(l); err != nil {
 		return nil, err
 	}
 
 	// A restart and a change of values leave the code as it is, so the code that waits still comes next.
-	keepsCode := (r.Cause == cluster.ByRestart || r.Order.OnlyValues) && len(r.Held) == 0
+	keepsCode := (r.Cause == cluster.ByRestart || r.Order.OnlyValues) && len(r.Blocked) == 0
 	if keepsCode {
 		l.shareValues(r)
 	} else {
 		l.supersedeHeld(r)
 	}
 
-	if len(r.Held) > 0 {
-		r.Enter(cluster.Held, l.Now)
+	if len(r.Blocked) > 0 {
+		r.Enter(cluster.Blocked, l.Now)
 	} else {
 		l.begin(r)
 	}

@@ -36,7 +36,7 @@ func (l *Ledger) fail(r *cluster.Revision, f cluster.Failure, have *plan.State) 
 	f.Stays = cmp.Or(f.Stays, stayReason(r, target, f, have))
 	r.Fail(f, l.Now)
 	if f.Stays == "" {
-		r.UndoneBy = l.Add(undoOf(r, order, target, have), cluster.Waiting).Number
+		r.RolledBackBy = l.Add(undoOf(r, order, target, have), cluster.Waiting).Number
 		l.Stack.Undone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(l.Stack.Undone, r.Values))))
 		l.postpone(awaitsTurn)
 	}
@@ -45,7 +45,7 @@ func (l *Ledger) fail(r *cluster.Revision, f cluster.Failure, have *plan.State) 
 // stayReason returns why a failed revision cannot be undone by a return to target, or "".
 func stayReason(r, target *cluster.Revision, f cluster.Failure, have *plan.State) cluster.StayReason {
 	switch {
-	case r.Cause == cluster.ByUndo, r.Cause == cluster.ByRestart, len(r.Restores) > 0:
+	case r.Cause == cluster.ByAutoRollback, r.Cause == cluster.ByRestart, len(r.Restores) > 0:
 		return cluster.StaysRollback
 	case have.Content(target.ConfigID) == nil, !differsFrom(r, target):
 		return cluster.StaysFirst
@@ -69,7 +69,7 @@ func differsFrom(r, target *cluster.Revision) bool {
 // one began, whatever has become of them, and no more than the author of target had.
 func undoOf(failed *cluster.Revision, order *cluster.Order, target *cluster.Revision, have *plan.State) cluster.Revision {
 	undo := cluster.Revision{
-		Cause: cluster.ByUndo, Undoes: failed.Number, BackTo: target.Number, Commit: target.Commit, ConfigID: target.ConfigID,
+		Cause: cluster.ByAutoRollback, RollsBack: failed.Number, BackTo: target.Number, Commit: target.Commit, ConfigID: target.ConfigID,
 		Labels: target.Labels, Trusted: target.Trusted, Older: true,
 		Order: &cluster.Order{
 			Client: order.Client, Rights: order.Rights, Only: slices.Sorted(maps.Keys(order.Before)), Culprit: failed.Failure.Service,

@@ -57,7 +57,7 @@ func checkUnseal(v store.View, stack string) error {
 	case s.Preview != nil:
 		return errs.Conflictf("the stack %s is a preview, which is always sealed", stack)
 	case s.IsClosed():
-		return errs.Conflictf("the stack %s is a closed copy, which is always sealed: deploy another stack, and copy its data there", stack)
+		return errs.Conflictf("the stack %s is an isolated copy, which is always sealed: deploy another stack, and copy its data there", stack)
 	case s.Follow != nil:
 		return errs.Conflictf("the stack %s follows git, so everyone who can push would be root: run 'skep stack unfollow %[1]s' first", stack)
 	}

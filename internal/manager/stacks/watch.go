@@ -69,7 +69,7 @@ func (s *step) beginWatch() {
 		return
 	}
 
-	r.Enter(cluster.Watching, s.Now)
+	r.Enter(cluster.Monitoring, s.Now)
 	order.CalmSince = s.Now
 }
 
@@ -132,12 +132,12 @@ func (s *step) watchedServiceChanged() bool {
 		switch {
 		case rolledBack && service.Previous != nil: // the swarm's own rollback leaves no previous spec
 			s.failWith(cluster.Failure{
-				Code: cluster.FailedWatch, Service: name, Stays: cluster.StaysByUser, Detail: "service " + name + " was rolled back during the watch",
+				Code: cluster.FailedRegression, Service: name, Stays: cluster.StaysByUser, Detail: "service " + name + " was rolled back while it was monitored",
 			})
 		case rolledBack, unchanged && ofRevision && u.State == swarm.UpdateStatePaused:
 			s.failWatch(name, "its "+u.Message, "")
 		case !unchanged:
-			r.Remarks = append(r.Remarks, "its watch has ended with a change of service "+name)
+			r.Remarks = append(r.Remarks, "its monitoring has ended with a change of service "+name)
 			r.Enter(cluster.Served, s.Now)
 		default:
 			continue
@@ -153,7 +153,7 @@ func (s *step) watchedServiceChanged() bool {
 // and stays is empty.
 func (s *step) failWatch(name, reason string, stays cluster.StayReason) {
 	r := s.r
-	f := cluster.Failure{Code: cluster.FailedWatch, Service: name, Detail: "service " + name + ": " + reason, Stays: stays}
+	f := cluster.Failure{Code: cluster.FailedRegression, Service: name, Detail: "service " + name + ": " + reason, Stays: stays}
 
 	asked := false
 	for watched := range r.Order.Watched {
@@ -180,7 +180,7 @@ func (s *step) failWatch(name, reason string, stays cluster.StayReason) {
 func (s *step) newProblem() (oldest *skepapi.ProblemStatus) {
 	r := s.r
 	since := r.Began()
-	if r.Order.CalmSince.After(r.Entered(cluster.Watching)) {
+	if r.Order.CalmSince.After(r.Entered(cluster.Monitoring)) {
 		since = r.Order.CalmSince
 	}
 	if s.nodeFails() {
@@ -224,7 +224,7 @@ type verdict struct {
 // judgeRequests compares the requests of a service with those of the hour before the revision.
 func (s *step) judgeRequests(service *cluster.Service) verdict {
 	r, length := s.r, watchTime(s.v, service)
-	name, start, from := service.Spec.Name, r.Entered(cluster.Watching), r.Order.CalmSince
+	name, start, from := service.Spec.Name, r.Entered(cluster.Monitoring), r.Order.CalmSince
 	if length == 0 || r.Order.Before[name].NewSite() {
 		return verdict{open: service.Updating() && s.Now.Sub(start) < defaultWatch}
 	}
@@ -251,5 +251,5 @@ func (s *step) judgeRequests(service *cluster.Service) verdict {
 		return verdict{remark: "was not judged, since its errors may be chance: " + numbers}
 	}
 
-	return verdict{remark: "passed its watch: " + numbers}
+	return verdict{remark: "works as well as before: " + numbers}
 }

@@ -55,7 +55,7 @@ type moveReq struct {
 }
 
 // Move begins to move a volume, with the others that its tasks need. A move to the node that has the volume ends one
-// that is still copying.
+// that is snapshoting.
 func (a *API) Move(ctx context.Context, volume string, req skepapi.MoveRequest, rights *cluster.ClientRights) (skepapi.TransferStatus, error) {
 	return calls.Ask(ctx, a.calls, "data.move", moveReq{req, volume, rights}, a.move)
 }
@@ -79,7 +79,7 @@ func (a *API) move(ctx context.Context, r moveReq) (status skepapi.TransferStatu
 		if status = a.status(v, t); t.Source != cluster.FromNode || t.From != t.To {
 			return begin(v, t, r.Rights)
 		}
-		// The move is to the node that has the volume: cancel a user's move that is still copying.
+		// The move is to the node that has the volume: cancel a user's move that is snapshoting.
 		if err := checkRights(v, t, r.Rights); err != nil {
 			return nil, err
 		}

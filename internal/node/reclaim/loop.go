@@ -45,7 +45,7 @@ type Inventory interface {
 // Config configures a Reclaimer.
 type Config struct {
 	Dir string // the data root
-	// Threshold is the percentage of the disk above which the node removes items. If it is zero, only still copies and
+	// Threshold is the percentage of the disk above which the node removes items. If it is zero, only snapshots and
 	// kept logs are removed.
 	Threshold int
 	Measure   func(dir string) (Usage, error)

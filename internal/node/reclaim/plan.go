@@ -31,7 +31,7 @@ func (u Usage) above(mark float64) int64 { return int64((u.percent() - mark) / 1
 type marks struct {
 	low    float64 // down to which unused images and build cache are removed
 	high   float64 // above which the node begins to remove
-	copies float64 // above which still copies are removed
+	copies float64 // above which snapshots are removed
 	full   float64 // above which kept logs are removed, and the node is full
 }
 
@@ -51,7 +51,7 @@ type Kind string
 const (
 	Image      Kind = "image" // that the swarm has fetched or built, and no longer needs
 	BuildCache Kind = "build cache"
-	StillCopy  Kind = "still copy"      // of a volume; its next backup makes it again
+	StillCopy  Kind = "snapshot"        // of a volume; its next backup makes it again
 	Layers     Kind = "unpacked layers" // of an image that only a rollback needs; its next task unpacks them again
 	Container  Kind = "container"       // of a task that has ended
 	KeptLog    Kind = "kept log"

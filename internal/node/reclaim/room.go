@@ -29,7 +29,7 @@ func (r *Reclaimer) MakeRoom(ctx context.Context, dir string, wantFree int64) {
 	const never = 100 // percent, a mark that the use does not exceed
 	mark := max(percentUsed(u.Size, wantFree), 0)
 	m := marks{low: mark, high: mark, copies: mark, full: never}
-	// Only still copies are removed if the threshold is off, or if dir is on another file system than the data root.
+	// Only snapshots are removed if the threshold is off, or if dir is on another file system than the data root.
 	if root, _ := r.measure(); r.cfg.Threshold == 0 || root.FileSystem != u.FileSystem {
 		m.low, m.high = never, never
 	}

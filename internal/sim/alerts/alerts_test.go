@@ -164,7 +164,7 @@ func TestAFailureElsewhereIsNotTakenForTheLossOfANode(t *testing.T) {
 
 func TestEachRollbackIsSent(t *testing.T) {
 	simulate(t, 1, func(w *world) {
-		for range 2 {
+		for earlier := range 2 {
 			for _, state := range []swarm.UpdateState{swarm.UpdateStateUpdating, swarm.UpdateStateRollbackCompleted} {
 				s := *w.View().Service("web")
 				s.Update = &swarm.UpdateStatus{State: state, StartedAt: new(time.Now())}
@@ -172,7 +172,7 @@ func TestEachRollbackIsSent(t *testing.T) {
 				time.Sleep(20 * time.Second)
 			}
 			time.Sleep(10 * time.Minute)
-			w.expect("all", "firing update web")
+			w.expect("all", nextFailure("update web", earlier)...)
 		}
 		time.Sleep(2 * day)
 		w.expect("all", "resolved update web")

@@ -146,15 +146,15 @@ func TestASiteGetsTimeToRecoverAfterARollback(t *testing.T) {
 		w.Write(store.PutCluster(&c))
 		s := w.addSite("shop_web", 1)
 		w.AddRevision(cluster.Revision{Stack: "shop", Applied: true}, cluster.Served)
-		w.AddRevision(cluster.Revision{Stack: "shop", Applied: true, Order: &cluster.Order{Fallback: 1}}, cluster.Watching)
+		w.AddRevision(cluster.Revision{Stack: "shop", Applied: true, Order: &cluster.Order{Fallback: 1}}, cluster.Monitoring)
 		s.failFor(90 * time.Second)
 
 		failed := *store.History(w.View(), "shop").Newest()
-		failed.UndoneBy = 3
-		failed.Fail(cluster.Failure{Code: cluster.FailedWatch}, time.Now())
+		failed.RolledBackBy = 3
+		failed.Fail(cluster.Failure{Code: cluster.FailedRegression}, time.Now())
 		w.source.Health.Set(health.Deploy, "shop", "its site fails")
 		w.Write(store.Revisions.Update(&failed))
-		w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByUndo, BackTo: 1, Applied: true}, cluster.Served)
+		w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByAutoRollback, BackTo: 1, Applied: true}, cluster.Served)
 		s.failFor(30 * time.Second)
 		w.expect("all", "firing deploy shop")
 		s.failFor(time.Minute) // the rollback has not helped

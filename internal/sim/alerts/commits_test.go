@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
@@ -26,6 +27,15 @@ func (w *world) push(outcome cluster.Phase, then time.Duration) {
 	time.Sleep(then)
 }
 
+// nextFailure returns the messages that a webhook gets for a failure after so many earlier ones.
+func nextFailure(problem string, earlier int) []string {
+	if earlier == 0 {
+		return []string{"firing " + problem}
+	}
+
+	return []string{"replaced " + problem, "firing " + problem}
+}
+
 // expectAge fails the test unless the list has one problem, which began so long ago.
 func (w *world) expectAge(want time.Duration) {
 	w.t.Helper()
@@ -36,13 +46,17 @@ func (w *world) expectAge(want time.Duration) {
 
 func TestEachFailedCommitIsSentAndTheLastIsResolvedSoon(t *testing.T) {
 	simulate(t, 1, func(w *world) {
-		for range 4 {
+		w.Write(store.Receivers.Create(&cluster.Receiver{ID: "chat", ReceiverSpec: cluster.ReceiverSpec{Name: "chat", Type: cluster.ReceiverSlack}}))
+
+		for earlier := range 4 {
 			w.push(cluster.Failed, 25*time.Second)
 			w.push(cluster.Served, time.Minute)
-			w.expect("all", "firing commit shop")
+			w.expect("all", nextFailure("commit shop", earlier)...)
+			w.expect("chat", "firing commit shop")
 		}
 		time.Sleep(90 * time.Second)
 		w.expect("all", "resolved commit shop")
+		w.expect("chat", "resolved commit shop")
 	})
 }
 
@@ -55,7 +69,7 @@ func TestAFailedCommitListsNoConsequenceOfAnEarlierOne(t *testing.T) {
 		}
 		w.source.Health.Clear(health.Deploy, "shop")
 		w.push(cluster.Failed, time.Minute)
-		if m := w.expect("all", "firing commit shop")[0]; len(m.Affected) > 0 {
+		if m := w.expect("all", nextFailure("commit shop", 1)...)[1]; len(m.Affected) > 0 {
 			t.Errorf("the second message lists %q", m.Affected)
 		}
 	})
@@ -85,7 +99,7 @@ func TestAFailedCommitAndItsDeployAreOneMessageAfterAnEarlierFailure(t *testing.
 		w.source.Health.Set(health.Deploy, "shop", "the migration has failed")
 		time.Sleep(10 * time.Second) // the run ends with the rollback
 		w.push(cluster.Failed, time.Minute)
-		if m := w.expect("all", "firing commit shop")[0]; len(m.Affected) != 1 {
+		if m := w.expect("all", nextFailure("commit shop", 1)...)[1]; len(m.Affected) != 1 {
 			t.Errorf("the message lists %q", m.Affected)
 		}
 	})

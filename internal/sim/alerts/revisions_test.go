@@ -17,7 +17,7 @@ import (
 func (w *world) fail(cause cluster.Cause, code cluster.FailureCode, undo cluster.Phase) {
 	number := store.History(w.View(), "shop").Newest().Number + 1
 	r := cluster.Revision{
-		Stack: "shop", Cause: cause, ConfigID: "content", Applied: true, Migrates: true, UndoneBy: number + 1,
+		Stack: "shop", Cause: cause, ConfigID: "content", Applied: true, Migrates: true, RolledBackBy: number + 1,
 		Failure: &cluster.Failure{Code: code},
 	}
 	if cause == cluster.ByCommit {
@@ -28,7 +28,7 @@ func (w *world) fail(cause cluster.Cause, code cluster.FailureCode, undo cluster
 	}
 
 	w.AddRevision(r, cluster.Failed)
-	w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByUndo, Undoes: number, BackTo: 1, Applied: true}, undo)
+	w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByAutoRollback, RollsBack: number, BackTo: 1, Applied: true}, undo)
 	w.source.Health.Set(health.Deploy, "shop", fmt.Sprint("revision ", number))
 }
 
@@ -79,8 +79,8 @@ func TestAFailureSoonAfterAnUnreportedOneIsSentOnce(t *testing.T) {
 func TestEachFailedRevisionIsOneMessage(t *testing.T) {
 	for _, cause := range []cluster.Cause{cluster.ByHand, cluster.ByCommit} {
 		simulate(t, 1, func(w *world) {
-			want := map[cluster.Cause]string{cluster.ByHand: "firing deploy shop", cluster.ByCommit: "firing commit shop"}[cause]
-			for range 3 {
+			problem := map[cluster.Cause]string{cluster.ByHand: "deploy shop", cluster.ByCommit: "commit shop"}[cause]
+			for earlier := range 3 {
 				w.AddRevision(cluster.Revision{
 					Stack: "shop", Cause: cause, ConfigID: "content", Applied: true, Writes: []cluster.ServiceWrite{{Name: "shop_db"}},
 				}, cluster.Starting)
@@ -100,7 +100,7 @@ func TestEachFailedRevisionIsOneMessage(t *testing.T) {
 				w.source.Health.Set(health.Deploy, "shop", "it has failed")
 				time.Sleep(5 * time.Minute)
 
-				w.expect("all", want)
+				w.expect("all", nextFailure(problem, earlier)...)
 			}
 		})
 	}

@@ -227,7 +227,7 @@ func TestAWatchedSiteIsJudgedAfterARestart(t *testing.T) {
 	simulate(t, 1, func(w *world) {
 		s := w.addSite("shop_web", 1)
 		before := map[string]cluster.FormerService{"shop_web": {Baseline: cluster.RequestCounts{Requests: 100}}}
-		w.AddRevision(cluster.Revision{Stack: "shop", Order: &cluster.Order{Before: before}}, cluster.Watching)
+		w.AddRevision(cluster.Revision{Stack: "shop", Order: &cluster.Order{Before: before}}, cluster.Monitoring)
 		for range 90 {
 			s.get(1, "/buy", 2*time.Second, 500)
 		}

@@ -55,7 +55,7 @@ func TestASiteThatStaysDeadFailsItsDeploy(t *testing.T) {
 
 			w.status.Store(401)
 			w.deploy(moved)
-			w.expect(4, cluster.Watching, "")
+			w.expect(4, cluster.Monitoring, "")
 			if p := w.source.Find(w.View()); len(p) > 0 {
 				w.t.Errorf("problems outlast a good deploy: %+v", p)
 			}
@@ -125,8 +125,8 @@ func TestWhatAWatchDecides(t *testing.T) {
 		phase   cluster.Phase
 		prepare func(*world, *swarm.ServiceSpec)
 	}{
-		"passed its watch":   {0, served, func(*world, *swarm.ServiceSpec) {}},
-		"too little traffic": {0, served, func(w *world, _ *swarm.ServiceSpec) { w.perMinute.Store(2) }},
+		"works as well as before": {0, served, func(*world, *swarm.ServiceSpec) {}},
+		"too little traffic":      {0, served, func(w *world, _ *swarm.ServiceSpec) { w.perMinute.Store(2) }},
 		"a node was failing": {50, served, func(w *world, _ *swarm.ServiceSpec) {
 			w.SetNode("b", swarm.NodeStateDown, swarm.NodeAvailabilityActive)
 		}},
@@ -181,7 +181,7 @@ func TestAServiceUpdateEndsTheWatch(t *testing.T) {
 		w.failingPercent.Store(30)
 		time.Sleep(4 * time.Minute)
 
-		w.expect(2, cluster.Served, "its watch has ended with a change of service shop_web")
+		w.expect(2, cluster.Served, "its monitoring has ended with a change of service shop_web")
 		w.runs("web:3")
 	})
 }
@@ -193,7 +193,7 @@ func TestARollbackByHandFailsTheWatch(t *testing.T) {
 		w.deploy(web("web:2", watched))
 		w.update(web("web:2", watched), control.ServiceOptions{Rollback: "previous"})
 		time.Sleep(time.Minute)
-		w.expect(2, cluster.Failed, "rolled back during the watch")
+		w.expect(2, cluster.Failed, "rolled back while it was monitored")
 	})
 }
 
@@ -246,7 +246,7 @@ func TestAWatchOutlastsAnOldOrShortProblem(t *testing.T) {
 		w.source.Health.Set(health.Site, "shop_web", "a burst")
 		time.Sleep(time.Minute)
 		w.source.Health.Clear(health.Site, "shop_web")
-		w.expect(2, cluster.Watching, "")
+		w.expect(2, cluster.Monitoring, "")
 		time.Sleep(5 * time.Minute)
 		w.expect(2, cluster.Served, "had no problem")
 	})

@@ -123,7 +123,7 @@ func TestASealRefusesWrongDoorsAndWarnsOfOpenNodes(t *testing.T) {
 		s.must(s.create(member("shop_web", 0)))
 		s.must(s.create(member("bank_alone", 0, attached("none"))))
 		for words, d := range map[string]cluster.Door{
-			"not found": {Service: "bank_db", Port: 1}, "needs no door": {Service: "shop_web", Port: 1},
+			"not found": {Service: "bank_db", Port: 1}, "which reaches it already": {Service: "shop_web", Port: 1},
 			"no overlay network": {Service: "bank_alone", Port: 1}, "needs a port": {Address: "10.0.5.7"},
 			"one machine": {Address: "169.254.0.1", Port: 1}, "use --service": {Address: "bank_db", Port: 1},
 		} {

@@ -111,7 +111,7 @@ var networkRules = []Rule{
 	{
 		Kind: SealRefused, Scope: Task, Check: "services",
 		Title:  "A seal refuses connections of service NAME",
-		When:   "One of its tasks has tried a private address, a node or a closed door within the last hour.",
+		When:   "One of its tasks has tried a private address, a node or a service that is gone within the last hour.",
 		Remedy: "If the service needs the connection, an admin opens it with 'skep stack seal'. Otherwise correct its settings.",
 		text:   "%[2]s",
 	},

@@ -65,7 +65,7 @@ var serviceRules = []Rule{
 	},
 	{
 		Kind: DeployRisk, Scope: Stack, Check: "services", Delay: Prompt,
-		Title:  "A deploy of stack NAME is held",
+		Title:  "A deploy of stack NAME is blocked",
 		When:   "A revision by hand has a risk that nobody has accepted. It ends when you accept, cancel or replace that revision.",
 		Remedy: "Correct the cause and deploy again. 'skep stack accept NAME' continues with these risks, and 'skep stack cancel NAME' gives up.",
 		text:   "stack %[1]s: %[2]s",
@@ -73,14 +73,14 @@ var serviceRules = []Rule{
 	{
 		Kind: DeploySlow, Scope: Stack, Check: "services", Delay: Prompt,
 		Title:  "The deploy of stack NAME does not end",
-		When:   "It has taken half an hour, not counting a watch.",
+		When:   "It has taken half an hour, not counting the time for which it is monitored.",
 		Remedy: "See 'skep stack ps NAME'. 'skep service rm' ends a job that hangs, and 'skep stack cancel NAME' gives the deploy up.",
 		text:   "stack %[1]s: %[2]s",
 	},
 	{
 		Kind: RestoreCheck, Scope: Stack, Check: "services", Delay: Prompt,
 		Title: "The backup of stack NAME does not start",
-		When:  "The weekly check has restored it into a closed copy, and a service has not become healthy. It ends when a check works.",
+		When:  "The weekly check has restored it into an isolated copy, and a service has not become healthy. It ends when a check works.",
 		Remedy: "'skep backup check NAME' tries again, and prints the service's log. If the service cannot start without the internet, " +
 			"give it the label skep.backup.check=false.",
 		text: "the backup of stack %[1]s does not start: %[2]s",

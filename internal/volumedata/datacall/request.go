@@ -30,7 +30,7 @@ const (
 
 // The steps of a backup.
 const (
-	Stage  Op = "stage"  // brings the still copies of Volumes nearly up to date
+	Stage  Op = "stage"  // brings the snapshots of Volumes nearly up to date
 	Freeze Op = "freeze" // completes them while containers are frozen, for Pause at most
 	Upload Op = "upload" // stores the copies that Freeze has made for the same Backup
 	Dump   Op = "dump"   // stores the output of Command in Container
@@ -41,7 +41,7 @@ const (
 
 // The steps of passes, standbys and local restore points.
 const (
-	// Snapshot makes the still copies of Standbys crash-consistent, in a freeze of Pause at most, unless they are so and
+	// Snapshot makes the snapshots of Standbys crash-consistent, in a freeze of Pause at most, unless they are so and
 	// their volumes have not changed. Peer is the node that has the standbys, if there is one.
 	Snapshot Op = "snapshot"
 	Offer    Op = "offer"   // writes a ticket, and sends Peer what has changed in those copies since Bases
@@ -79,7 +79,7 @@ type Obstacle string
 const (
 	NoRoom  Obstacle = "no-room"  // the copy would take the disk past its limit
 	TooSlow Obstacle = "too-slow" // the freeze has reached its limit
-	// Outdated means that a backup is using the still copies, or that the leader's facts about a standby are outdated.
+	// Outdated means that a backup is using the snapshots, or that the leader's facts about a standby are outdated.
 	Outdated Obstacle = "outdated"
 )
 

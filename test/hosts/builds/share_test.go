@@ -30,6 +30,7 @@ func TestImagesBetweenNodes(t *testing.T) {
 	f.Load("busybox", "m1")
 	f.Step("built image", runBuiltImage)
 	f.Step("second copy", keepSecondCopy)
+	f.Step("base image", buildOnImageOfOtherManager)
 	f.Step("no task", refuseNodeWithoutTask)
 	f.Step("wrong bytes and cuts", surviveBadTransfers)
 	f.Step("registry", shareRegistryImage)
@@ -45,6 +46,16 @@ STOPSIGNAL SIGKILL
 CMD ["sleep", "3600"]
 `, version, megabytes<<20, name))
 	return f.Do("m1", "build -q -t "+name, append(flags, dir)...)
+}
+
+// buildOnImageOfOtherManager deploys through m2 a Dockerfile whose base image only m1 has.
+func buildOnImageOfOtherManager(f *fleet.Fleet) {
+	buildApp(f, "base", "of-m1", 0)
+	file := f.File("services: {web: {build: {dockerfile_inline: 'FROM base'}, deploy: {update_config: {monitor: 100ms}}}}")
+
+	f.Says("Building web on m2", "m2", "stack deploy -c "+file+" derived")
+	runsVersion(f, "derived_web", "of-m1")
+	f.Do("m2", "stack rm derived")
 }
 
 // runsVersion fails the test unless the first replica of a service has a version.

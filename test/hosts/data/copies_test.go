@@ -50,7 +50,7 @@ func TestAClosedCopyMakesNoCallAndATornBackupIsFound(t *testing.T) {
 	f.Do("m", "stack deploy --resolve-image never -c "+filepath.Join(dir, "compose.yaml")+" shop")
 	createOrders(f, "m", "shop_db", 1000)
 
-	f.Step("a closed copy", func(f *fleet.Fleet) {
+	f.Step("an isolated copy", func(f *fleet.Fleet) {
 		source := f.Running("m", "shop_db", 1)[0].ID
 		f.Do("m", "stack copy shop trial")
 		f.OutputIs("1000", "m", "exec trial_db.1 psql -Atc", "select count(*) from orders")

@@ -15,7 +15,7 @@ import (
 )
 
 // TestLargeVolumesOnExt4 backs up, restores and moves volumes that take much of a disk of 1 GB without reflinks. The
-// threshold is so high that the nodes remove no still copy by themselves before the disk is filled on purpose.
+// threshold is so high that the nodes remove no snapshot by themselves before the disk is filled on purpose.
 func TestLargeVolumesOnExt4(t *testing.T) {
 	fleet.OnlyInLongRun(t)
 	fleet.Parallel(t)
@@ -46,19 +46,19 @@ func TestLargeVolumesOnExt4(t *testing.T) {
 		t.Log(r.Out + r.Err)
 	}
 
-	// A still copy is shown, and goes with a prune and when the disk fills.
+	// A snapshot is shown, and goes with a prune and when the disk fills.
 	write("rows", 2)
 	f.Do("m1", "backup run db")
 	if n := stillCopies(); n < 18e6 || n > 22e6 {
-		t.Errorf("the still copy has %d bytes", n)
+		t.Errorf("the snapshot has %d bytes", n)
 	}
 	f.Do("m1", "builder prune -af")
-	if out := f.Do("m1", "system prune -f"); !strings.Contains(out, "still copy of volume data") || stillCopies() != 0 {
-		t.Errorf("the still copy has %d bytes after:\n%s", stillCopies(), out)
+	if out := f.Do("m1", "system prune -f"); !strings.Contains(out, "snapshot of volume data") || stillCopies() != 0 {
+		t.Errorf("the snapshot has %d bytes after:\n%s", stillCopies(), out)
 	}
 	f.Do("m1", "backup run db")
 	f.Inside("m1", fmt.Sprintf("fallocate -l $(($(df --output=avail -B1 %s | tail -1) - 6000000)) %[1]s/full", f.DataRoot("m1")))
-	f.Eventually("the still copy is dropped", func() string { return f.Inside("m1", "ls "+f.DataRoot("m1")+"/volumes/.still/volumes") })
+	f.Eventually("the snapshot is dropped", func() string { return f.Inside("m1", "ls "+f.DataRoot("m1")+"/volumes/.still/volumes") })
 	f.Inside("m1", "rm "+f.DataRoot("m1")+"/full")
 
 	// 40 % are backed up and restored in place. They would not fit if the link or the hole counted.
@@ -81,7 +81,7 @@ func TestLargeVolumesOnExt4(t *testing.T) {
 	// 60 % are only backed up while no container uses them.
 	f.Inside("m1", "cd "+volume+"; rm link hole")
 	write("more", 20)
-	refusedEarly("backup run db", "a still copy of data", "scaled to 0")
+	refusedEarly("backup run db", "a snapshot of data", "scaled to 0")
 	f.Do("m1", "service scale db=0")
 	f.Eventually("the task has ended", func() string { return f.Do("m1", "ps -q") })
 	f.Do("m1", "backup run --detach db")
@@ -101,7 +101,7 @@ func TestLargeVolumesOnExt4(t *testing.T) {
 	f.Eventually("the task has ended", func() string { return f.Do("m1", "ps -q") })
 	f.Do("m1", "backup run db")
 	if n := stillCopies(); n != 0 {
-		t.Errorf("there is a still copy of %d bytes", n)
+		t.Errorf("there is a snapshot of %d bytes", n)
 	}
 
 	// Another node takes them only if they fit.

@@ -161,7 +161,7 @@ func keepsGoodBackups(f *fleet.Fleet, share string) {
 	createIdle(f, "m1", "app_db", flags)
 	f.Do("m1", "exec app_db.1 rm /data/rows")
 	f.Refused(1, "volume app_data has 0B, but had 48.9kB", "m1", "backup run app_db")
-	await.Warning(f, "m1", true, "service app_db", "is suspect", "'skep backup accept app_db'")
+	await.Warning(f, "m1", true, "service app_db", "looks incomplete", "'skep backup accept app_db'")
 	f.Do("m1", "backup prune")
 	f.Do("m1", "backup restore app_db")
 	f.Do("m1", "exec app_db.1 grep -q 10000 /data/rows")

@@ -24,7 +24,7 @@ type Simulation interface {
 	// OwnIP returns the address of the test.
 	OwnIP() netip.Addr
 	RestartDaemon(machine string)
-	// FillDisk makes the disk of a machine seem used to a percentage, for standbys and still copies.
+	// FillDisk makes the disk of a machine seem used to a percentage, for standbys and snapshots.
 	FillDisk(machine string, percent int64)
 	// Handle gives the containers that run `webserver -handler NAME` a handler of the test.
 	Handle(name string, handler http.Handler)

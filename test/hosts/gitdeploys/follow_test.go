@@ -142,7 +142,7 @@ func (p *pusher) loseLeader() {
 	p.Skep("machine", "kill", leader)
 	p.manager = slices.DeleteFunc([]string{"m3", "m2"}, func(m string) bool { return m == leader })[0]
 
-	if build := p.ends(commit, cluster.Held, "shop_data is no longer mounted").Runs.Newest().Build; build.Attempts < 2 {
+	if build := p.ends(commit, cluster.Blocked, "shop_data is no longer mounted").Runs.Newest().Build; build.Attempts < 2 {
 		p.T.Errorf("the new leader did not repeat the build: %+v", build)
 	}
 	p.do("stack accept -d shop")

@@ -125,13 +125,13 @@ func (s *site) isUndone(commit, reason string) (failed, undo *cluster.Revision) 
 	s.Eventually("the undo of "+commit, func() string {
 		var h skepapi.History
 		err := s.Call(s.manager, "GET", "/skep/stacks/"+failed.Stack+"/revisions", nil, &h)
-		undo = h.Revisions.Get(failed.UndoneBy)
+		undo = h.Revisions.Get(failed.RolledBackBy)
 		if undo.Phase.UnderWay() {
 			return "it is " + string(undo.Phase)
 		}
 		return fleet.ErrorText(err)
 	})
-	if undo.Cause != cluster.ByUndo || !undo.Phase.Serves() {
+	if undo.Cause != cluster.ByAutoRollback || !undo.Phase.Serves() {
 		s.T.Fatalf("revision %d of %s is not undone:\n%s", failed.Number, failed.Stack, s.do("stack history "+failed.Stack))
 	}
 

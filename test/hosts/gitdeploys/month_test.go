@@ -235,8 +235,8 @@ func (g *guestbook) push(subject string, phase cluster.Phase, reason string, bui
 // checkRun checks how the revision of a commit ends, and how many images it has built.
 func (g *guestbook) checkRun(commit string, phase cluster.Phase, reason string, builds int) *cluster.Revision {
 	run := g.ends(commit, phase, reason).Runs.Newest()
-	if len(run.Held) > 0 {
-		g.T.Fatalf("the commit is held: %v", run.Held)
+	if len(run.Blocked) > 0 {
+		g.T.Fatalf("the commit is held: %v", run.Blocked)
 	}
 	if n := strings.Count(g.do("stack history --log guestbook "+commit[:7]), "Building "); n != builds {
 		g.T.Errorf("commit %d has %d builds, want %d", g.day, n, builds)

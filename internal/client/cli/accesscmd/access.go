@@ -56,7 +56,7 @@ func (r *rights) scope() string {
 		all = append(all, "stack "+s)
 	}
 	if r.Confined {
-		return strings.Join(all, ", ") + " (confined)"
+		return strings.Join(all, ", ") + " (sealed only)"
 	}
 	return cmp.Or(strings.Join(append(all, r.Labels...), ", "), "everything")
 }

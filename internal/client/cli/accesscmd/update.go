@@ -32,7 +32,7 @@ A client without stacks and labels has access to the whole swarm, so adding the 
 one narrows its access. The same holds for host names. To remove the last one, use
 --whole-swarm or --any-host-name.
 
-A client whose stacks are all sealed is confined, and stays so if a seal is removed.
+A client whose stacks are all sealed may use no others, also if a seal is removed.
 It cannot use that stack until you run --unconfine.`,
 		Example: "skep access update shop-operator --host-name-add '*.shop.example.com'\n" +
 			"skep access update /run/skep/read.sock --role logs",
@@ -76,7 +76,7 @@ It cannot use that stack until you run --unconfine.`,
 	f.StringSliceVar(&change.Remove.Devices, "device-rm", nil, "Remove an allowed kind of CDI devices")
 	f.BoolVar(&change.WholeSwarm, "whole-swarm", false, "Remove all stacks and labels, so that the role applies to the whole swarm")
 	f.BoolVar(&change.AnyHostName, "any-host-name", false, "Remove all host names, so that routes may have any name that no other client has")
-	f.BoolVar(&change.Unconfine, "unconfine", false, "Let a confined client use its stacks although they are no longer sealed")
+	f.BoolVar(&change.Unconfine, "unconfine", false, "Let a client of sealed stacks use its stacks although they are no longer sealed")
 	f.DurationVar(&expires, "expires", 0, "Revoke the access after this time from now, such as 30d; 0 means never")
 	return cmd
 }

@@ -46,7 +46,7 @@ func Command(docker command.Cli) *cobra.Command {
 		Use: "check [OPTIONS] [STACK]", Short: "Verify all backups, or start those of a stack", Args: dockercli.RequiresMaxArgs(1),
 		Long: "Read all backups and verify their integrity. The command also lists the backups that the\n" +
 			"repositories of the current services have and the swarm does not know, also those of other swarms.\n\n" +
-			"With STACK, restore its newest backups into a closed copy, whose services with data must\n" +
+			"With STACK, restore its newest backups into an isolated copy, whose services with data must\n" +
 			"become healthy. The swarm does that each week by itself.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {

@@ -75,7 +75,7 @@ func backupState(b cluster.Backup) string {
 		state += ": " + strings.Join(strings.Fields(b.Output), " ")
 	}
 	if b.Suspect != "" && b.Snapshot != "" {
-		state = "suspect: " + b.Suspect
+		state = "looks incomplete: " + b.Suspect
 	}
 	if b.Swarm != "" {
 		state += fmt.Sprintf(" by another swarm (%.12s)", b.Swarm)

@@ -247,7 +247,7 @@ func (it *item) setRevision(s skepapi.StackStatus) {
 	it.Detail += fmt.Sprintf(", revision %d %s", r.Number, revision.Status(r))
 
 	if s.Closed {
-		it.Detail += ", a closed copy"
+		it.Detail += ", an isolated copy"
 	}
 
 	if it.State == overview.Good && r.Phase.UnderWay() {

@@ -138,7 +138,7 @@ func TestAnEndedOneShotDoesNotKeepItsStackBusy(t *testing.T) {
 
 func TestAStackIsBusyOnlyWhileARevisionIsUnderWay(t *testing.T) {
 	for stack, want := range map[string]string{
-		`"Live":3,"Newest":{"Number":3,"Phase":"watching"}`:   "ok shop0 1 service, 1/1 tasks, revision 3 watching",
+		`"Live":3,"Newest":{"Number":3,"Phase":"monitoring"}`: "ok shop0 1 service, 1/1 tasks, revision 3 monitoring",
 		`"Live":2,"Newest":{"Number":3,"Phase":"backing-up"}`: "busy shop0 1 service, 1/1 tasks, revision 2 runs, revision 3 backing-up",
 	} {
 		text, _ := status(t, daemon{"/skep/stacks": `[{"Name":"shop0",` + stack + `}]`}, "--all")

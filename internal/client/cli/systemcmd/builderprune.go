@@ -10,7 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/client/cli/dockerlib"
 )
 
-// ExtendBuilder makes docker's `builder prune` keep the still copies of volumes, from which backups are read. Without a
+// ExtendBuilder makes docker's `builder prune` keep the snapshots of volumes, from which backups are read. Without a
 // filter, it would send the same request as `system prune`, for which the daemon removes them.
 func ExtendBuilder(docker *command.DockerCli, group *cobra.Command) {
 	dockerlib.Wrap(dockerlib.Child(group, "prune"), func(cmd *cobra.Command, args []string, run dockerlib.Run) error {

@@ -46,7 +46,7 @@ func Extend(docker *command.DockerCli, group *cobra.Command) {
 }
 
 func printDisks(out io.Writer, all []skepapi.NodeDisk) error {
-	w := display.Table(out, "NODE\tSIZE\tFREE\tIMAGES\tBUILD CACHE\tCONTAINERS\tVOLUMES\tSTILL COPIES\tLOGS\tKEPT LOGS\tRECLAIMABLE")
+	w := display.Table(out, "NODE\tSIZE\tFREE\tIMAGES\tBUILD CACHE\tCONTAINERS\tVOLUMES\tSNAPSHOTS\tLOGS\tKEPT LOGS\tRECLAIMABLE")
 	for _, n := range all {
 		row := sanitize.Text(n.Hostname)
 		if d := n.Details; d == nil {

@@ -26,7 +26,7 @@ data is copied while the tasks run. Then they stop, the remaining changes are co
 they start on NODE. The source is deleted when they are healthy.
 
 If NODE already has a volume of that name, it is renamed, never overwritten. To cancel a
-move that is still copying, run the command with the node that has the volume now.
+move that is snapshoting, run the command with the node that has the volume now.
 The exit code is 1 if nothing has moved, and 2 if the data has moved but a task fails.`,
 		Annotations: map[string]string{"swarm": "manager"},
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -41,7 +41,7 @@ func concerns(v store.View, s *cluster.Service) string {
 		if b.Shrunk {
 			remedy = "Earlier backups are kept. Restore one"
 		}
-		suspect = fmt.Sprintf("its backup of %s is suspect: %s. %s, or run %s if this is right",
+		suspect = fmt.Sprintf("its backup of %s looks incomplete: %s. %s, or run %s if this is right",
 			b.Started.UTC().Format(cluster.BackupTime), b.Suspect, remedy, accept)
 	}
 	if c.Last != nil {

@@ -17,9 +17,9 @@ func TestBackupsThatShrinkVanishOrEndAreConditionsUntilAccepted(t *testing.T) {
 		label string
 		b     cluster.Backup
 	}{
-		"is suspect: it is empty":  {nightly, cluster.Backup{State: cluster.BackupDone, Snapshot: "x", Suspect: "it is empty"}},
-		"backups have disappeared": {nightly, cluster.Backup{State: cluster.BackupFailed, Missing: "x"}},
-		"were switched off":        {"other=label", cluster.Backup{State: cluster.BackupDone, Snapshot: "x"}},
+		"looks incomplete: it is empty": {nightly, cluster.Backup{State: cluster.BackupDone, Snapshot: "x", Suspect: "it is empty"}},
+		"backups have disappeared":      {nightly, cluster.Backup{State: cluster.BackupFailed, Missing: "x"}},
+		"were switched off":             {"other=label", cluster.Backup{State: cluster.BackupDone, Snapshot: "x"}},
 	} {
 		s, b := volumetest.New(t, "a"), c.b
 		s.AddDatabase("db", "a", c.label)

@@ -99,7 +99,7 @@ func TestTheFailedServiceIsQuotedAndNoWarningOfAnother(t *testing.T) {
 		w.AddService(name, 1, nil, cluster.LabelStack+"=shop")
 		w.Start(name, 1, "a", cluster.StateRunning)
 	}
-	w.AddRevision(cluster.Revision{Stack: "shop", Applied: true, Failure: &cluster.Failure{Code: cluster.FailedWatch, Service: "shop_web"}}, cluster.Failed)
+	w.AddRevision(cluster.Revision{Stack: "shop", Applied: true, Failure: &cluster.Failure{Code: cluster.FailedRegression, Service: "shop_web"}}, cluster.Failed)
 
 	got := messageOf(t, w.View(), health.Deploy, func(_ context.Context, task string, _ int, _ time.Time) []string {
 		if w.View().Task(task).ServiceID == "shop_db" {

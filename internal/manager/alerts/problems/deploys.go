@@ -20,10 +20,10 @@ const afterDeploy = time.Hour
 // setRevision sets the fields of a stack's problem that depend on the revision that has failed or is held.
 func (p *Found) setRevision(h cluster.History) {
 	switch r := h.Trouble(); {
-	case r.Phase == cluster.Held && p.Is(health.DeployRisk):
-		p.Attempt = r.Entered(cluster.Held)
-	case r.Phase == cluster.Held && p.Is(health.Commit):
-		p.Attempt = r.Entered(cluster.Held)
+	case r.Phase == cluster.Blocked && p.Is(health.DeployRisk):
+		p.Attempt = r.Entered(cluster.Blocked)
+	case r.Phase == cluster.Blocked && p.Is(health.Commit):
+		p.Attempt = r.Entered(cluster.Blocked)
 		p.Advice = "Nothing was changed. Push a correction, or run 'skep stack accept " + p.Name + "' if this is intended."
 	case r.Phase == cluster.Failed && (p.Is(health.Commit) || p.Is(health.Deploy)):
 		p.setFailure(h, r)
@@ -32,8 +32,8 @@ func (p *Found) setRevision(h cluster.History) {
 
 // setFailure sets the fields of a problem that depend on how a revision has failed.
 func (p *Found) setFailure(h cluster.History, r *cluster.Revision) {
-	undo := h.Get(r.UndoneBy)
-	undone := r.UndoneBy != 0 && undo.Phase != cluster.Failed
+	undo := h.Get(r.RolledBackBy)
+	undone := r.RolledBackBy != 0 && undo.Phase != cluster.Failed
 
 	p.Attempt = r.Settled()
 	if undo.Phase.UnderWay() {
@@ -50,7 +50,7 @@ func (p *Found) setFailure(h cluster.History, r *cluster.Revision) {
 	case p.Is(health.Deploy):
 		p.Undone = undone
 		p.advise(h, r, undone)
-	case r.HasServed() && r.UndoneBy == 0:
+	case r.HasServed() && r.RolledBackBy == 0:
 		p.Title = "A commit to stack " + p.Name + " serves worse than the one before"
 		p.Advice = "It still runs. Push a correction, or run 'skep stack rollback " + p.Name + "' if the former version fits the data."
 	case r.FailedWith(cluster.FailedCancelled):
@@ -60,7 +60,7 @@ func (p *Found) setFailure(h cluster.History, r *cluster.Revision) {
 
 // advise sets the advice for a failed revision. After an undo it advises against a rollback, which would drop a good release.
 func (p *Found) advise(h cluster.History, r *cluster.Revision, undone bool) {
-	target := h.Get(h.Get(r.UndoneBy).BackTo)
+	target := h.Get(h.Get(r.RolledBackBy).BackTo)
 
 	const again = "Correct the cause and deploy again; a deploy of the old files also ends this problem."
 	switch {
@@ -69,7 +69,7 @@ func (p *Found) advise(h cluster.History, r *cluster.Revision, undone bool) {
 		p.Advice = fmt.Sprintf("Correct the cause, which may be in %s, and run 'skep stack copy %[1]s %s' again.", r.Copy.From, p.Name)
 	case r.FailedWith(cluster.FailedRestore):
 		p.Advice = fmt.Sprintf("The data is not restored. Correct the cause, and run 'skep stack rollback --data %s %d'.", p.Name, r.BackTo)
-	case !undone && (r.BackTo != 0 || r.UndoneBy != 0):
+	case !undone && (r.BackTo != 0 || r.RolledBackBy != 0):
 		p.Advice = "The rollback has failed. If a migration has changed the data since that revision, deploy a version that fits it"
 		if slices.ContainsFunc(h, (*cluster.Revision).BackedUp) {
 			p.Advice += ", or see 'skep stack rollback --data " + p.Name + "'"

@@ -52,8 +52,8 @@ func TestTheAdviceForAFailedDeployFollowsItsUndo(t *testing.T) {
 	} {
 		p := Found{ProblemStatus: Describe(health.Condition{Kind: health.Deploy}, "shop")}
 		p.setRevision(cluster.History{
-			{Number: 2, Phase: cluster.Failed, Applied: true, Failure: &cluster.Failure{}, UndoneBy: 3},
-			{Number: 3, Phase: undo, Cause: cluster.ByUndo, BackTo: 1},
+			{Number: 2, Phase: cluster.Failed, Applied: true, Failure: &cluster.Failure{}, RolledBackBy: 3},
+			{Number: 3, Phase: undo, Cause: cluster.ByAutoRollback, BackTo: 1},
 		})
 
 		if !strings.Contains(p.Advice, want) || p.Undone == (undo == cluster.Failed) || (p.Delay > 0) != (undo == cluster.Starting) {

@@ -75,9 +75,10 @@ func TestTheFieldsOfAWebhookStay(t *testing.T) {
 	at := time.Unix(0, 0).UTC()
 	got, _ := json.Marshal(Message{Resolved, "1", cluster.Problem{
 		Kind: "2", Name: "3", ServiceID: "4", Stack: "5", NodeID: "6", Title: "7", Reason: "8", Advice: "9", Since: at,
-	}, at, 0, true, []string{"a"}, []string{"b"}, "c", "d"})
+	}, at, 0, true, true, []string{"a"}, []string{"b"}, "c", "d"})
 	const want = `{"Event":"resolved","ID":"1","Kind":"2","Name":"3","ServiceID":"4","Stack":"5","NodeID":"6","Title":"7","Reason":"8",` +
-		`"Advice":"9","Since":"1970-01-01T00:00:00Z","Ended":"1970-01-01T00:00:00Z","Removed":true,"Affected":["a"],"Log":["b"],"Swarm":"c","Manager":"d"}`
+		`"Advice":"9","Since":"1970-01-01T00:00:00Z","Ended":"1970-01-01T00:00:00Z","Replaced":true,"Removed":true,` +
+		`"Affected":["a"],"Log":["b"],"Swarm":"c","Manager":"d"}`
 	if string(got) != want {
 		t.Errorf("got %s", got)
 	}

@@ -121,8 +121,8 @@ func deploy(history cluster.History, r *cluster.Revision) cluster.Happening {
 		Trouble: r.Phase == cluster.Failed && (r.Applied || !r.FailedWith(cluster.FailedCancelled)),
 	}
 
-	if r.Phase == cluster.Held { // nothing happens until a user decides
-		h.Ended = r.Entered(cluster.Held)
+	if r.Phase == cluster.Blocked { // nothing happens until a user decides
+		h.Ended = r.Entered(cluster.Blocked)
 	}
 
 	if r.Cause != cluster.ByHand {

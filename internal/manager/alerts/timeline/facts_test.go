@@ -18,11 +18,11 @@ func TestARevisionNamesWhoAskedForItAndStoresNeitherOutputNorAdvice(t *testing.T
 
 	w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByCommit, Commit: commit}, cluster.Served)
 	w.AddRevision(cluster.Revision{
-		Stack: "shop", Cause: cluster.ByValues, Who: "ann", Commit: commit, Values: []string{"KEY"}, Failure: failure, UndoneBy: 3,
+		Stack: "shop", Cause: cluster.ByValues, Who: "ann", Commit: commit, Values: []string{"KEY"}, Failure: failure, RolledBackBy: 3,
 		Applied: true, RestorePoints: []cluster.RestorePoint{{Done: true}},
 	}, cluster.Failed)
-	w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByUndo, Commit: commit, BackTo: 1}, cluster.Served)
-	w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByHand, Who: "bob", Held: []cluster.Risk{{Text: "it loses data"}}}, cluster.Held)
+	w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByAutoRollback, Commit: commit, BackTo: 1}, cluster.Served)
+	w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByHand, Who: "bob", Blocked: []cluster.Risk{{Text: "it loses data"}}}, cluster.Blocked)
 	w.AddRevision(cluster.Revision{Stack: "shop", Cause: cluster.ByCommit, Commit: commit}, cluster.Building)
 
 	var got []string
@@ -34,7 +34,7 @@ func TestARevisionNamesWhoAskedForItAndStoresNeitherOutputNorAdvice(t *testing.T
 		"git|revision 1, commit 1a2b3c4 of root: served|",
 		"ann|revision 2, values: KEY: failed|web is unhealthy; the stack was rolled back to revision 1",
 		"skep|revision 3, back to 1: served|",
-		"bob|revision 4: held|it is held because of these risks: it loses data",
+		"bob|revision 4: blocked|it is blocked by these risks: it loses data",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got:\n%s", strings.Join(got, "\n"))

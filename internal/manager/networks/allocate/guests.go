@@ -51,12 +51,12 @@ func (p *planner) guestsOf(networkID string) guests {
 func (g guests) admit(stack string, n *cluster.Network, pool *pool) error {
 	half, held := pool.size/2, g.held[stack]
 	if pool.size-pool.inRange <= pool.size/4 {
-		return fmt.Errorf("network %s keeps its remaining addresses for its own services, and has none for doors", n.Spec.Name)
+		return fmt.Errorf("network %s keeps its remaining addresses for its own services, and has none for sealed stacks", n.Spec.Name)
 	}
 
 	share := max(1, half/len(g.held))
 	if held >= share && held >= half-pool.inRange {
-		return fmt.Errorf("stack %s has used its share of %d addresses in network %s, to which it has a door: run fewer tasks",
+		return fmt.Errorf("stack %s has used its share of %d addresses in network %s, in which it may connect to a service: run fewer tasks",
 			stack, share, n.Spec.Name)
 	}
 

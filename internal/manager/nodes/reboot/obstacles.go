@@ -90,7 +90,7 @@ func (p *planner) work(n *cluster.Node) string {
 		}
 	}
 	for _, s := range store.Stacks.List(p.v) {
-		if slices.ContainsFunc(store.History(p.v, s.Name), func(r *cluster.Revision) bool { return !r.Phase.Ended() && r.Phase != cluster.Held }) {
+		if slices.ContainsFunc(store.History(p.v, s.Name), func(r *cluster.Revision) bool { return !r.Phase.Ended() && r.Phase != cluster.Blocked }) {
 			return "the deploy of stack " + s.Name
 		}
 	}

@@ -432,7 +432,7 @@ func (r *rollout) handleFailure(failedTask *cluster.Task) bool {
 	return true
 }
 
-// blame returns a message about a failed task. It adds the failure of the site check, for which no task has ended.
+// blame returns a message about a failed task. It adds the failure of the readiness check, for which no task has ended.
 func blame(format string, t *cluster.Task) string {
 	message := fmt.Sprintf(format, t.ID)
 	if t.CheckFailure != "" {

@@ -117,7 +117,7 @@ func (r *rollout) evaluatePlace(f *progress, newTasks []*cluster.Task) {
 	}
 }
 
-// awaitsCheck reports whether a place without a failure has a task that has yet to pass the site check, as after a reboot
+// awaitsCheck reports whether a place without a failure has a task that has yet to pass the readiness check, as after a reboot
 // has stopped its first one. The end of the update would let that task have visitors.
 func (r *rollout) awaitsCheck(newTasks []*cluster.Task) bool {
 	last := newTasks[len(newTasks)-1]

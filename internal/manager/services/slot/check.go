@@ -18,7 +18,7 @@ type SiteView interface {
 	Format() uint32
 }
 
-// Checked reports whether the new tasks of a service must pass the site check before they get connections. Those of the
+// Checked reports whether the new tasks of a service must pass the readiness check before they get connections. Those of the
 // version that had visitors before the update need not, so that neither a restart nor a rollback keeps it out.
 func Checked(v SiteView, s *cluster.Service) bool {
 	if s.LiveVersion == "" || v.Gateway() == nil || v.Routes()[s.ID] == nil {

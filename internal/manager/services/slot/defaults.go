@@ -103,5 +103,5 @@ func WantsBackups(v DataView, s *cluster.Service) bool {
 	})
 }
 
-// IsDisposable reports whether a service is part of a preview or a closed copy, which has no data to lose.
+// IsDisposable reports whether a service is part of a preview or an isolated copy, which has no data to lose.
 func IsDisposable(v DataView, s *cluster.Service) bool { return v.StackOf(s).IsDisposable() }

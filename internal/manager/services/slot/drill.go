@@ -10,11 +10,16 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
+// DrillView is the part of the state that DrillObstacle needs.
+type DrillView interface {
+	DataView
+	Network(id string) *cluster.Network
+}
+
 // DrillObstacle returns why a task does not start in a drill, or "".
-func DrillObstacle(v store.View, t *cluster.Task) string {
+func DrillObstacle(v DrillView, t *cluster.Task) string {
 	if outside := outsideMounts(v, t); len(outside) > 0 {
 		return "in a drill it could write to the real swarm's storage through " + strings.Join(outside, ", ") +
 			". Mount that read-only, or a local volume in its place"

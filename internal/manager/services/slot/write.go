@@ -98,7 +98,7 @@ func onlyStartsRun(s *cluster.Service, spec *swarm.ServiceSpec) bool {
 }
 
 // joinsUpdate reports whether a spec that replaces no task arrives during an update that may still be rolled back, or
-// whose tasks must pass the site check. As an update of its own, it would make the unproven spec the target of that
+// whose tasks must pass the readiness check. As an update of its own, it would make the unproven spec the target of that
 // rollback, and end the check.
 func joinsUpdate(s *cluster.Service, spec *swarm.ServiceSpec) bool {
 	if s.Update == nil || s.Update.State != swarm.UpdateStateUpdating || s.Previous == nil {

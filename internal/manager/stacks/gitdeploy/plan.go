@@ -61,7 +61,9 @@ func (p poll) queueHead(l *stacks.Ledger, branch string) {
 // retry repeats the newest commit if it has failed for an outage of the repository or a registry, its pause is over, and
 // nobody has deployed since.
 func (p poll) retry(l *stacks.Ledger) {
-	r := l.History.Find(func(r *cluster.Revision) bool { return r.Cause != cluster.ByUndo && r.Cause != cluster.ByRestart })
+	r := l.History.Find(func(r *cluster.Revision) bool {
+		return r.Cause != cluster.ByAutoRollback && r.Cause != cluster.ByRestart
+	})
 	if r.Build == nil || !r.FailedWith(cluster.FailedUnreachable) {
 		return
 	}

@@ -177,7 +177,7 @@ func (p poll) displaced(v store.View, of *cluster.Stack) (name string) {
 		live++
 
 		// A commit that has not failed may yet serve, and an undo shows that an earlier one did.
-		worked := slices.ContainsFunc(commits, func(r *cluster.Revision) bool { return r.Phase != cluster.Failed || r.UndoneBy != 0 })
+		worked := slices.ContainsFunc(commits, func(r *cluster.Revision) bool { return r.Phase != cluster.Failed || r.RolledBackBy != 0 })
 		if at := commits.Newest().Began(); at.Before(oldest) && !p.pushed(s.Preview.Branch) && (!worked || p.now.Sub(at) > idlePreview) {
 			name, oldest = s.Name, at
 		}

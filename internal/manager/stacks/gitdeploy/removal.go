@@ -20,7 +20,7 @@ const (
 	previewsTime = 5 * time.Minute
 )
 
-// remove makes an attempt to remove a stack with its volumes. The record of a preview, a closed copy or a purged stack goes
+// remove makes an attempt to remove a stack with its volumes. The record of a preview, an isolated copy or a purged stack goes
 // too, and that of an expired stack stays.
 func (l *Loop) remove(ctx context.Context, stack string) {
 	l.awaitNodes(ctx)

@@ -29,7 +29,7 @@ func (a *audit) networks() {
 			s.violates(Objects, "is not a plain overlay")
 		}
 		if a.seals[s.stack].ClosedCopy && !n.Spec.Internal {
-			s.violates(Border, "is in a closed copy, and must be internal")
+			s.violates(Border, "is in an isolated copy, and must be internal")
 		}
 		ipam := cmp.Or(n.Spec.IPAMOptions, &swarm.IPAMOptions{})
 		if len(ipam.Configs)+len(n.Sizes)+len(n.Reserved)+len(ipam.Driver.Options) > 0 || cmp.Or(ipam.Driver.Name, "default") != "default" {

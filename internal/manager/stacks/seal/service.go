@@ -126,14 +126,14 @@ func (s subject) options(svc *cluster.Service, spec *swarm.ServiceSpec) {
 	}
 }
 
-// disposable checks a spec in a preview or a closed copy.
+// disposable checks a spec in a preview or an isolated copy.
 func (s subject) disposable(spec *swarm.ServiceSpec) {
 	record := store.Stacks.Get(s.v, s.stack)
 	if !record.IsDisposable() {
 		return
 	}
 
-	kind := "a closed copy"
+	kind := "an isolated copy"
 	if p := record.Preview; p != nil {
 		kind = "a preview"
 		if len(route.Parse(spec.Name, spec.Labels).Routers) > 0 && spec.Labels[labels.HTTPLogin] != p.Login {

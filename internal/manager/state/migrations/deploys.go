@@ -120,12 +120,12 @@ func (f *formerStack) setCause(r *cluster.Revision, d formerDeploy, run *formerR
 	// An automatic rollback starts at the moment of the failure, unlike a later deploy of its revision.
 	automatic := follows && failed.Ended.Equal(d.Started) && (failed.RolledBackTo != 0 || r.BackTo != 0)
 	if automatic || follows && failed.RolledBackTo != 0 {
-		previous.UndoneBy, r.BackTo, r.Older = r.Number, cmp.Or(r.BackTo, failed.RolledBackTo), true
+		previous.RolledBackBy, r.BackTo, r.Older = r.Number, cmp.Or(r.BackTo, failed.RolledBackTo), true
 	}
 
 	switch {
 	case automatic:
-		r.Cause, r.Who, r.Undoes = cluster.ByUndo, "", previous.Number
+		r.Cause, r.Who, r.RollsBack = cluster.ByAutoRollback, "", previous.Number
 	case r.BackTo != 0 && (run == nil || len(r.Restores) > 0):
 		r.Cause = cluster.ByRollback
 	case run != nil, d.Author == cluster.JobClient(f.Name):
@@ -152,7 +152,7 @@ func (f *formerStack) end(r *cluster.Revision, d formerDeploy, run *formerRun, l
 		r.Enter(cluster.Superseded, ended)
 	case outcomeDeploying:
 		if label == outcomeServed { // an earlier deploy of it has, so a failure of the next revision may lead back to it
-			r.Enter(cluster.Watching, d.Started)
+			r.Enter(cluster.Monitoring, d.Started)
 		}
 		r.Fail(cluster.Failure{Code: cluster.FailedInterrupted, Detail: "the swarm was upgraded during the deploy: deploy again, or roll back"}, ended)
 	default:

@@ -134,8 +134,8 @@ func summary(r *cluster.Revision) string {
 	add(r.Commit.ID != "", "commit=", r.Commit.ID)
 	add(r.Build != nil, "built")
 	add(r.BackTo != 0, "back=", r.BackTo)
-	add(r.Undoes != 0, "undoes=", r.Undoes)
-	add(r.UndoneBy != 0, "undone=", r.UndoneBy)
+	add(r.RollsBack != 0, "undoes=", r.RollsBack)
+	add(r.RolledBackBy != 0, "undone=", r.RolledBackBy)
 	add(r.Older, "older")
 	add(r.Migrates, "migrates")
 	add(r.Restored(), "restored")
@@ -168,7 +168,7 @@ func TestOldHistoriesBecomeRevisions(t *testing.T) {
 				},
 				runs: []fields{ran("a", 1, 0, "served", nil), ran("b", 2, 10, "failed", nil)},
 			},
-			[]string{"1 commit served commit=a built", "2 commit failed start commit=b built undone=3", "3 undo served commit=a back=1 undoes=2 older"},
+			[]string{"1 commit served commit=a built", "2 commit failed start commit=b built undone=3", "3 auto-rollback served commit=a back=1 undoes=2 older"},
 		},
 		"data restored after an undo": {
 			oldStack{configs: map[int]fields{1: nil, 2: failed, 3: {"Back": true}}, deploys: []fields{

@@ -129,7 +129,7 @@ func (f *formerStack) endedRun(run *formerRun) *cluster.Revision {
 
 	r.Build = endedBuild(r, run)
 	if redacted {
-		r.Held, r.Build.Obstacles = run.Held, run.Obstacles
+		r.Blocked, r.Build.Obstacles = run.Held, run.Obstacles
 	}
 
 	return r

@@ -251,14 +251,14 @@ func (c *choice) addDump(b *cluster.Backup) {
 
 func (c *choice) add(b *cluster.Backup, restore cluster.PlannedRestore) {
 	if c.r.Restores = append(c.r.Restores, restore); b.Suspect != "" {
-		c.warn(b, "is suspect, and there is no better one")
+		c.warn(b, "looks incomplete, and there is no better one")
 	}
 }
 
 // skip says so if a backup is not restored although it is newer than the chosen one.
 func (c *choice) skip(b, chosen *cluster.Backup) {
 	if b.Suspect != "" && b.Started.After(chosen.Started) {
-		c.warn(b, "is newer but suspect, so it is skipped")
+		c.warn(b, "is newer but looks incomplete, so it is skipped")
 	}
 }
 

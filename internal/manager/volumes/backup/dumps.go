@@ -217,7 +217,7 @@ func (l *load) undo(v store.View) *cluster.Transfer {
 	return nil
 }
 
-// LoadCopy loads a dump of another service into the empty database of a closed copy, and records nothing. output is the
+// LoadCopy loads a dump of another service into the empty database of an isolated copy, and records nothing. output is the
 // end of what a command that has failed has written.
 func (l *Loop) LoadCopy(ctx context.Context, serviceID, dumpID string) (output string, _ error) {
 	reply, err := (&load{Loop: l, serviceID: serviceID, dumpID: dumpID}).do(ctx, func() error { return nil })

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -36,8 +35,9 @@ func restoredDumps(t *testing.T) *volumetest.Swarm {
 
 func TestNoDumpIsLoadedOverDataThatMayHaveSurvived(t *testing.T) {
 	c := restoredDumps(t).View().Cluster()
-	if loads := slices.Sorted(maps.Keys(c.DumpLoads)); !slices.Equal(loads, []string{"db@1"}) || len(c.UnloadedDumps) != 4 {
-		t.Errorf("the leader loads %v of %v", loads, c.UnloadedDumps)
+	want := map[string]cluster.DumpLoad{"db@1": {State: cluster.BackupPending}, "manual@1": {ByHand: true}}
+	if !maps.Equal(c.DumpLoads, want) || len(c.UnloadedDumps) != 4 {
+		t.Errorf("the leader loads %v of %v", c.DumpLoads, c.UnloadedDumps)
 	}
 }
 

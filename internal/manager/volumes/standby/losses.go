@@ -227,7 +227,7 @@ func (p *planner) conditionsOf(now time.Time, s *Set, owner *cluster.Service) ma
 	if !at.IsZero() {
 		state = "the standby of its " + volumes + " is of " + at.UTC().Format(cluster.BackupTime)
 	}
-	reason := fmt.Sprintf("its passes take long, and come every %s", r.pass.interval.Round(time.Second))
+	reason := fmt.Sprintf("its syncs take long, and come every %s", r.pass.interval.Round(time.Second))
 	found[health.Standby] = state + ": " + cmp.Or(h.err, reason)
 
 	return found

@@ -378,7 +378,7 @@ func (f *facts) automaticRefusal(v store.View, s *Set) string {
 		return "it is not recovered automatically, since no node that is up has its standby"
 	}
 	if _, automatic := f.standbyOn(s, holder.ID); !automatic {
-		return "it is not recovered automatically, since that was turned on after its last pass"
+		return "it is not recovered automatically, since that was turned on after its last sync"
 	}
 	if n := v.Node(s.Unit.Home); n != nil && n.Status.Since.Sub(at) > cluster.MaxAutomaticLoss {
 		return fmt.Sprintf("it is not recovered automatically, since that would give up more than %.0f minutes of writes", cluster.MaxAutomaticLoss.Minutes())

@@ -58,7 +58,7 @@ func isKept(o *cluster.LocalVolume) bool {
 	return o != nil && o.Kept && o.Home != "" && o.Copy != "" && !o.External()
 }
 
-// unitsOf returns the kept volumes of a swarm, without those of previews and closed copies, and the unused ones that were set aside.
+// unitsOf returns the kept volumes of a swarm, without those of previews and isolated copies, and the unused ones that were set aside.
 func (r *Rules) unitsOf(v store.View) []*Unit {
 	users, inSet := usersOf(v)
 	inUnit := maps.Clone(inSet)

@@ -75,7 +75,7 @@ func (s *Server) backupStep(ctx context.Context, req datacall.Request) (reply da
 	return reply, err
 }
 
-// nextStepWait is how long still copies are held for the next step of their backup, which a lost leader never requests.
+// nextStepWait is how long snapshots are held for the next step of their backup, which a lost leader never requests.
 const nextStepWait = 10 * time.Minute
 
 // upload stores the directories of the volumes in s.stills.Dir.
@@ -92,7 +92,7 @@ func (s *Server) upload(ctx context.Context, req datacall.Request, names []strin
 	return reply, err
 }
 
-// uploadCopies stores the still copies. It gives up if services meanwhile use half of the space that was left for them.
+// uploadCopies stores the snapshots. It gives up if services meanwhile use half of the space that was left for them.
 func (s *Server) uploadCopies(ctx context.Context, cancel context.CancelCauseFunc, req datacall.Request, names []string) (datacall.Reply, error) {
 	defer s.passes.awaitsUpload.Store(nil)
 
@@ -107,7 +107,7 @@ func (s *Server) uploadCopies(ctx context.Context, cancel context.CancelCauseFun
 
 	snapshot := s.stills.Snapshot(names)
 	if !req.Recent && snapshot.ID != req.Backup {
-		return datacall.Reply{}, errors.New("the still copy is gone: its daemon has restarted, or needed the disk space")
+		return datacall.Reply{}, errors.New("the snapshot is gone: its daemon has restarted, or needed the disk space")
 	}
 
 	if d, err := s.disk(); err == nil && d.room() >= 0 {
@@ -139,7 +139,7 @@ func (s *Server) uploadDirectly(ctx context.Context, req datacall.Request, names
 	defer close(ended)
 	sources := map[string]string{}
 	for _, name := range names {
-		used := fmt.Errorf("volume %s was used during its backup, and the disk has too little space for a still copy: "+
+		used := fmt.Errorf("volume %s was used during its backup, and the disk has too little space for a snapshot: "+
 			"keep its services scaled to 0 until the backup has ended", name)
 		data, release, err := volume.Lender{Store: s.Volumes}.Lend(ctx, name, func() {
 			cancel(used)

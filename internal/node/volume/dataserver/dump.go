@@ -19,7 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/volumedata/restic"
 )
 
-// dumpStep stores the output of a command. It needs no still copy, and so runs beside other backups.
+// dumpStep stores the output of a command. It needs no snapshot, and so runs beside other backups.
 func (s *Server) dumpStep(ctx context.Context, req datacall.Request) (reply datacall.Reply, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

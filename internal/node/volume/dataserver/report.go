@@ -46,7 +46,7 @@ func (s *Server) Refresh(ctx context.Context) error {
 	}
 }
 
-// report reports the volumes after each change, and deletes the still copies that are not needed.
+// report reports the volumes after each change, and deletes the snapshots that are not needed.
 func (s *Server) report(ctx context.Context, send Report) {
 	databases := volume.DatabaseFinder{Store: s.Volumes}
 	search := time.NewTicker(searchEvery)
@@ -113,7 +113,7 @@ func rank(v nodeapi.ReportedVolume) int {
 	return 1
 }
 
-// sweep deletes expired volumes and unneeded still copies in the background, unless a backup step or another sweep is running.
+// sweep deletes expired volumes and unneeded snapshots in the background, unless a backup step or another sweep is running.
 func (s *Server) sweep(ctx context.Context) {
 	if !s.backingUp.TryLock() {
 		return // the next change or the timer does it
@@ -128,7 +128,7 @@ func (s *Server) sweep(ctx context.Context) {
 			return err == nil
 		})
 		if err != nil {
-			s.Log.Warn("cannot delete the still copy of a volume", "err", err)
+			s.Log.Warn("cannot delete the snapshot of a volume", "err", err)
 		}
 	})
 }

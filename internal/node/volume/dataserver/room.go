@@ -24,14 +24,14 @@ import (
 	"github.com/skep-dev/skep/internal/volumedata/datacall"
 )
 
-// errRoomNeeded ends a backup whose still copy is in the way.
-var errRoomNeeded = errors.New("the still copy was deleted, since services, a restore or a move needed its disk space")
+// errRoomNeeded ends a backup whose snapshot is in the way.
+var errRoomNeeded = errors.New("the snapshot was deleted, since services, a restore or a move needed its disk space")
 
 // disk describes the file system of the volumes, in bytes.
 type disk struct {
 	used, free int64
 	floor      int64 // see transfer.Floor
-	// copies is the space of a running backup's still copies, which makeRoom has not freed since it would not be enough.
+	// copies is the space of a running backup's snapshots, which makeRoom has not freed since it would not be enough.
 	copies int64
 }
 
@@ -116,7 +116,7 @@ type roomPolicy int
 
 const (
 	spareBackup  roomPolicy = iota
-	mayEndBackup            // it ends the backup to delete its still copies, provided that this is enough
+	mayEndBackup            // it ends the backup to delete its snapshots, provided that this is enough
 )
 
 // makeRoom has the node remove what it may until need bytes fit, and returns the disk after that.
@@ -143,7 +143,7 @@ func (s *Server) makeRoom(ctx context.Context, need int64, policy roomPolicy) (d
 	return s.disk()
 }
 
-// endBackup makes a running backup fail, and releases its still copies.
+// endBackup makes a running backup fail, and releases its snapshots.
 func (s *Server) endBackup(ctx context.Context) error {
 	// Each step of a backup holds the lock. Keep interrupting, since the next step may get the lock before this loop does.
 	for !s.backingUp.TryLock() {
@@ -177,12 +177,12 @@ func (s *Server) roomForTransfer(ctx context.Context, req datacall.Request, what
 type backupSource int
 
 const (
-	fromCopies  backupSource = iota // still copies, which do not change while containers write to the volumes
+	fromCopies  backupSource = iota // snapshots, which do not change while containers write to the volumes
 	fromVolumes                     // the volumes themselves, which no container uses
 )
 
 // prepareSource selects the source for a backup of volumes, and makes room for it. A backup fromVolumes fails if a container
-// starts meanwhile, so it is selected only if no volume is mounted and still copies would take more than half of the room.
+// starts meanwhile, so it is selected only if no volume is mounted and snapshots would take more than half of the room.
 func (s *Server) prepareSource(ctx context.Context, names []string) (backupSource, error) {
 	need, have, err := s.spaceOfCopies(ctx, names)
 	if err != nil {
@@ -201,13 +201,13 @@ func (s *Server) prepareSource(ctx context.Context, names []string) (backupSourc
 	}
 	if d, err = s.makeRoom(ctx, need-have, spareBackup); err == nil && need-have > d.room() && !s.compresses() {
 		d.copies += have // need includes the last backup's copies, so the message counts them as free
-		err = d.tooSmall("a still copy of "+strings.Join(names, ", "), need, "Free some space, back it up while its services are "+
+		err = d.tooSmall("a snapshot of "+strings.Join(names, ", "), need, "Free some space, back it up while its services are "+
 			"scaled to 0, or store a dump with "+labels.BackupCommand)
 	}
 	return fromCopies, err
 }
 
-// spaceOfCopies returns the bytes that still copies of volumes need, and those that their copies from the last backup have.
+// spaceOfCopies returns the bytes that snapshots of volumes need, and those that their copies from the last backup have.
 func (s *Server) spaceOfCopies(ctx context.Context, names []string) (need, have int64, err error) {
 	if err := os.MkdirAll(s.stills.Dir(), 0o700); err != nil {
 		return 0, 0, err

@@ -84,9 +84,9 @@ type Server struct {
 
 	backingUp keylock.Mutex // guards direct, and the holds of stills; one restic at a time also limits the memory
 	sweeps    sync.WaitGroup
-	direct    string // the backup that reads its volumes in place of still copies
+	direct    string // the backup that reads its volumes in place of snapshots
 
-	// interrupt cancels the last step of a backup that has held still copies.
+	// interrupt cancels the last step of a backup that has held snapshots.
 	interrupt atomic.Pointer[context.CancelCauseFunc]
 }
 

@@ -29,7 +29,7 @@ const (
 	uploadWait = 30 * time.Second
 )
 
-// passes makes crash-consistent snapshots of this node's volumes in their still copies, and sends them to standbys.
+// passes makes crash-consistent snapshots of this node's volumes in their snapshots, and sends them to standbys.
 type passes struct {
 	server *Server
 	// freezing allows one freeze at a time, since the end of one would thaw a container that another has frozen too.
@@ -37,7 +37,7 @@ type passes struct {
 	awaitsUpload atomic.Pointer[still.Snapshot]
 }
 
-var errInUse = datacall.Obstructed{Obstacle: datacall.Outdated, Err: errors.New("a backup is using the still copies")}
+var errInUse = datacall.Obstructed{Obstacle: datacall.Outdated, Err: errors.New("a backup is using the snapshots")}
 
 // snapshot answers datacall.Snapshot.
 func (p *passes) snapshot(ctx context.Context, req datacall.Request) (reply datacall.Reply, err error) {
@@ -82,7 +82,7 @@ func (p *passes) checkCopies(standbys []datacall.Standby) error {
 	return nil
 }
 
-// take makes the still copies of volumes a snapshot of the present. It freezes nothing if they are one already. The caller
+// take makes the snapshots of volumes a snapshot of the present. It freezes nothing if they are one already. The caller
 // holds their lock.
 func (p *passes) take(ctx context.Context, names []string, req datacall.Request) (reply datacall.Reply, err error) {
 	s := p.server
@@ -132,7 +132,7 @@ func (p *passes) take(ctx context.Context, names []string, req datacall.Request)
 	return reply, err
 }
 
-// checkRoom returns an error if the still copies of volumes would take the disk past its limit.
+// checkRoom returns an error if the snapshots of volumes would take the disk past its limit.
 func (p *passes) checkRoom(ctx context.Context, names []string) error {
 	s, need := p.server, int64(0)
 
@@ -144,12 +144,12 @@ func (p *passes) checkRoom(ctx context.Context, names []string) error {
 		need = all - have
 	}
 
-	_, err := s.spareRoom("the still copy", need)
+	_, err := s.spareRoom("the snapshot", need)
 
 	return err
 }
 
-// update brings the still copies of volumes up to date, and returns the sum of their statistics. Space is that of a copy on
+// update brings the snapshots of volumes up to date, and returns the sum of their statistics. Space is that of a copy on
 // another node.
 func (p *passes) update(ctx context.Context, names []string, mode still.Mode) (sum transfer.Stats, err error) {
 	s := p.server
@@ -162,7 +162,7 @@ func (p *passes) update(ctx context.Context, names []string, mode still.Mode) (s
 
 		stats, err := s.stills.Update(ctx, name, data.Path, mode)
 		if err != nil {
-			return sum, fmt.Errorf("the still copy of volume %s: %w", name, err)
+			return sum, fmt.Errorf("the snapshot of volume %s: %w", name, err)
 		}
 
 		// The volume must still exist, be the same one, and not be sealed by a transfer.

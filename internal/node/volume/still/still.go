@@ -19,7 +19,7 @@ import (
 	"github.com/skep-dev/skep/internal/node/volume/transfer"
 )
 
-// Copies are the still copies of a host. Update, Send, SetSnapshot and Remove need the Lock of their volumes, and Hold
+// Copies are the snapshots of a host. Update, Send, SetSnapshot and Remove need the Lock of their volumes, and Hold
 // is for one goroutine at a time. The other methods may be called at any time.
 type Copies struct {
 	// Root is on the file system of the volumes.

@@ -16,7 +16,7 @@ import (
 )
 
 // errVanished means that a name no longer leads to the file whose status was read.
-var errVanished = errors.New("changed during the pass")
+var errVanished = errors.New("changed while it was copied")
 
 // errNotAsKnown means that the source differs from Pass.Known.
 var errNotAsKnown = fmt.Errorf("%w: the copy differs from its manifest", ErrDamaged)

@@ -127,7 +127,7 @@ func (t *translator) volumeMount(p *hostPath, u use) (mount.Mount, error) {
 	m := mount.Mount{Type: mount.TypeVolume, Source: v.name, Target: u.Target, ReadOnly: u.ReadOnly, VolumeOptions: &mount.VolumeOptions{
 		NoCopy: true, Subpath: v.subpath, Labels: map[string]string{compose.LabelStack: t.stack.Name, cluster.LabelFolder: v.folder},
 	}}
-	where := "the kept volume " + v.name
+	where := "the volume " + v.name
 	if v.subpath != "" {
 		where = v.subpath + " in " + where
 	}

@@ -235,8 +235,8 @@ To choose, add this to the Compose file or its override file:
 x-skep:
   paths:
 %s
-  volume  data: a kept volume that starts empty
-  seed    data: a kept volume that starts with a copy of the files; stop the programs that write to them first
+  volume  data: a volume that starts empty
+  seed    data: a volume that starts with a copy of the files; stop the programs that write to them first
   files   configuration or code: uploaded at each change; what a task writes there is lost
   node    the same absolute path on the node of the task`, &reasons, &choices)
 }

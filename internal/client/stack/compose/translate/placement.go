@@ -71,7 +71,7 @@ func (t *translator) keepData(s *compose.Service) {
 	several := r != nil && *r.Replicas > 1
 	shared := slices.DeleteFunc(cluster.NamedVolumes(&s.Spec), func(m mount.Mount) bool { return strings.Contains(m.Source, "{{") })
 	uncovered := several && len(shared) > 0 || t.KeepData == nil && !several && (r != nil || len(shared) > 0)
-	byDefault := t.stack.ForCompose || (t.Pasted || t.Cloned) && !several && len(shared) > 0 || several && t.sharesStorage(s)
+	byDefault := t.stack.ForCompose || (t.Pasted || t.Cloned) && !several && len(shared) > 0 || several && sharesStorage(t, s)
 	switch {
 	case slices.ContainsFunc(cluster.MountsOf(&s.Spec), func(m mount.Mount) bool { return folderOf(m) != "" || created(m) && !m.ReadOnly }):
 		s.Spec.Labels[labels.KeepData] = "true"
@@ -88,7 +88,7 @@ func (t *translator) keepData(s *compose.Service) {
 
 // sharesStorage reports whether another service of the stack has a volume of s, so that replicas on a second node would
 // miss its files.
-func (t *translator) sharesStorage(s *compose.Service) bool {
+func sharesStorage(t *translator, s *compose.Service) bool {
 	return slices.ContainsFunc(t.stack.Services, func(other compose.Service) bool {
 		onEveryNode := global(&other) || labels.IsOff(labels.Parse(other.Spec.Labels).KeepData)
 		return other.Name != s.Name && !onEveryNode && t.shareStorage(&s.Spec, &other.Spec)

@@ -114,7 +114,7 @@ func Stack(stack *compose.Stack, facts Facts) (Result, error) {
 	return t.Result, nil
 }
 
-// applyStored gives the stack its host name, and makes it a preview or a closed copy if it is one.
+// applyStored gives the stack its host name, and makes it a preview or an isolated copy if it is one.
 func (t *translator) applyStored() error {
 	if t.Seal != nil && t.Seal.ClosedCopy {
 		stackcopy.Close(t.stack)
