@@ -20,6 +20,7 @@ trap 'rm -rf "$tmp"' EXIT
 
 say() { printf '\n\033[1mStep %d of 7: %s\033[0m\n' $((++step)) "$*"; }
 on() { local m=$1; shift; DOCKER_HOST=unix://$SKEP_MACHINES/$m/skep.sock "$skep" "$@"; }
+inside() { "$skep" machine ssh manager1 "export GIT_CONFIG_GLOBAL=/dev/null; $1"; }
 # show prints a command, and runs it on manager1.
 show() { echo "\$ skep $*"; on manager1 "$@"; }
 # quiet prints the output of a command only if it fails.
@@ -40,10 +41,8 @@ tasks() { on manager1 service ps "$1" --filter desired-state=running --format "$
 sql() { on manager1 exec shop_db.1 psql -h db -qAtc "$1"; }
 # push commits a change of the Compose file. The swarm would find it within a minute; `stack redeploy` looks at once.
 push() {
-	sed -i "$2" "$repository/compose.yaml"
-	git -C "$repository" add .
-	git -C "$repository" -c user.name=demo -c user.email=demo@shop.test -c commit.gpgsign=false commit -qm "$1"
 	echo "\$ git commit -am '$1'"
+	inside "cd /run/shop && sed -i '$2' compose.yaml && git add . && git commit -qm '$1'"
 }
 # deploy_broken succeeds if the swarm rejects the newest commit.
 deploy_broken() { ! show stack redeploy shop; }
@@ -79,14 +78,13 @@ on manager1 node ls --format 'table {{.Hostname}}\t{{.Status}}\t{{.ManagerStatus
 
 say "Deploy a site and its database from git, with HTTPS from the swarm's own CA"
 quiet on manager1 load -i "${SKEP_CACHE:-.cache}/images/postgres.tar"
-repository=$SKEP_MACHINES/manager1/shop
-git init -q -b main "$repository"
-cp scripts/demo/compose.yaml "$repository"
+inside 'git init -q -b main /run/shop && cd /run/shop && cat >compose.yaml' <scripts/demo/compose.yaml
+inside 'cd /run/shop && git config user.name demo && git config user.email demo@shop.test'
+inside 'git daemon --detach --export-all --base-path=/run /run/shop/.git'
 push "Open the shop" ''
-"$skep" machine exec manager1 git daemon --detach --export-all --base-path="${repository%/*}" "$repository/.git"
 echo "\$ skep gateway enable --no-acme"
 quiet on manager1 gateway enable --no-acme
-show stack follow --pushers-are-admins shop "git://${leader%:*}/shop/.git"
+show stack follow --pushers-are-admins shop "git://${leader%:*}/shop"
 await on manager1 gateway ca
 on manager1 gateway ca >"$tmp/ca.pem"
 await sql 'create table orders as select generate_series(1, 1000) as id'
