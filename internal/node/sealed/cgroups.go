@@ -21,6 +21,7 @@ func (s *Stacks) Hold(stack string) (parent string, release func(), err error) {
 	if seal == nil {
 		return "", nil, errs.Conflictf("this node has no seal of the stack %s", stack)
 	}
+	s.noCgroups = false
 	if err := s.limit(stack, seal); err != nil {
 		return "", nil, fmt.Errorf("limits of the sealed stack %s: %w", stack, err)
 	}
@@ -48,6 +49,10 @@ func (s *Stacks) limit(stack string, seal *cluster.Seal) error {
 func (s *Stacks) updateCgroups() {
 	s.cgroups.Lock()
 	defer s.cgroups.Unlock()
+	if s.noCgroups { // the search would be a twentieth of an idle daemon's work
+		return
+	}
+
 	parent := cgroup.New(s.cfg.Host, s.cfg.CgroupParent)
 	for _, stack := range parent.SealedStacks() {
 		if path := cgroup.SealedPath(s.cfg.CgroupParent, stack); s.holds[stack] == 0 {
@@ -55,8 +60,12 @@ func (s *Stacks) updateCgroups() {
 			cgroup.New(s.cfg.Host, path).RemoveIfEmpty()
 		}
 	}
+
+	remaining := parent.SealedStacks()
+	s.noCgroups = len(remaining) == 0
+
 	failures := map[string]string{}
-	for _, stack := range parent.SealedStacks() {
+	for _, stack := range remaining {
 		if seal := s.Seals()[stack]; seal != nil {
 			if err := s.limit(stack, seal); err != nil {
 				failures[stack] = err.Error()

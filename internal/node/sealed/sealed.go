@@ -51,6 +51,8 @@ type Stacks struct {
 
 	cgroups keylock.Mutex  // held while cgroups change
 	holds   map[string]int // by stack; belongs to the holder of cgroups
+	// noCgroups means that the host is known to have none of a sealed stack. It belongs to the holder of cgroups too.
+	noCgroups bool
 }
 
 // state is what the managers have sent. It is replaced, never changed. The names of its fields are the keys of the file.
