@@ -39,9 +39,6 @@ func changes(ctx context.Context, b *bench) error {
 				if len(selected) > 0 && !slices.Contains(selected, name) {
 					continue
 				}
-				if size == "1gb" && how == "git" { // the file does not fit into the memory of a clone
-					continue
-				}
 
 				if err := measureChanges(ctx, b, size, mode, how); err != nil {
 					return fmt.Errorf("%s: %w", name, err)

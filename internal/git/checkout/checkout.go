@@ -15,13 +15,9 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/go-units"
-	"github.com/go-git/go-billy/v5/osfs"
 	"github.com/go-git/go-git/v5/plumbing"
-	"github.com/go-git/go-git/v5/plumbing/cache"
 	"github.com/go-git/go-git/v5/plumbing/filemode"
-	"github.com/go-git/go-git/v5/plumbing/format/packfile"
 	"github.com/go-git/go-git/v5/plumbing/object"
-	"github.com/go-git/go-git/v5/storage/filesystem"
 
 	"github.com/skep-dev/skep/internal/git"
 )
@@ -43,6 +39,9 @@ var errNoCommit = errors.New("the commit was not found")
 
 // These are the numbers of commits in which Exact looks first and last, if it has to download history.
 const recentDepth, maxDepth = 20, 2000
+
+// historyFactor is by how much a pack may exceed the Limits, since some servers send earlier commits too.
+const historyFactor = 8
 
 // Commit describes what was checked out.
 type Commit struct {
@@ -102,6 +101,7 @@ type writer struct {
 	limits, left Limits
 	download     int64 // the bytes that may still be downloaded
 	missing      map[string]string
+	buffer       [64 << 10]byte
 }
 
 // source is a fetched commit.
@@ -114,25 +114,18 @@ type source struct {
 
 // repository fetches a commit and writes it to dir.
 func (w *writer) repository(ctx context.Context, remote git.Remote, t target, dir string) (Commit, error) {
-	tmp, err := os.MkdirTemp("", "objects")
+	scratch, err := os.CreateTemp("", "objects")
 	if err != nil {
 		return Commit{}, err
 	}
-	defer os.RemoveAll(tmp)
-	packed := filesystem.NewStorageWithOptions(osfs.New(tmp), cache.NewObjectLRU(16*cache.MiByte),
-		filesystem.Options{ExclusiveAccess: true, KeepDescriptors: true, LargeObjectThreshold: 1 << 20})
-	defer packed.Close()
-	scratch, err := os.CreateTemp(tmp, "scratch")
-	if err != nil {
-		return Commit{}, err
-	}
+	defer os.Remove(scratch.Name())
 	defer scratch.Close()
-	// The limit leaves room for bases from earlier commits, which some servers send.
-	objects := &objectStore{Storage: packed, ctx: ctx, scratch: scratch, limit: 4 * w.limits.Bytes,
-		unpacked: map[plumbing.Hash]*scratchObject{}}
-	if err := w.fetch(ctx, remote, t, packed); err != nil {
+
+	objects := newObjectStore(scratch, historyFactor*w.limits.Bytes)
+	if err := w.fetch(ctx, remote, t, objects); err != nil {
 		return Commit{}, err
 	}
+
 	c, err := object.GetCommit(objects, t.commit)
 	if errors.Is(err, plumbing.ErrObjectNotFound) {
 		return Commit{}, errNoCommit
@@ -148,7 +141,7 @@ func (w *writer) repository(ctx context.Context, remote git.Remote, t target, di
 }
 
 // fetch downloads the pack for a target.
-func (w *writer) fetch(ctx context.Context, remote git.Remote, t target, packed *filesystem.Storage) error {
+func (w *writer) fetch(ctx context.Context, remote git.Remote, t target, objects *objectStore) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s, err := remote.Open(ctx)
@@ -164,8 +157,8 @@ func (w *writer) fetch(ctx context.Context, remote git.Remote, t target, packed 
 		return fmt.Errorf("%w: %w", ErrDownload, err)
 	}
 	limited := &io.LimitedReader{R: pack, N: w.download}
-	err = packfile.UpdateObjectStorage(packed, limited)
-	if w.download = limited.N; w.download == 0 {
+	err = objects.unpack(ctx, limited, historyFactor*w.limits.Entries)
+	if w.download = limited.N; w.download == 0 || errors.Is(err, errPackTooLarge) {
 		return w.tooLarge()
 	} else if err != nil {
 		return fmt.Errorf("%w: %w", ErrDownload, err)
@@ -179,6 +172,12 @@ func (w *writer) tooLarge() error {
 
 // tree writes a folder, whose path in its repository is at.
 func (w *writer) tree(ctx context.Context, src source, t *object.Tree, at string) error {
+	folder, err := w.root.OpenRoot(path.Join(src.dir, at)) // so that no file needs a walk from the top
+	if err != nil {
+		return err
+	}
+	defer folder.Close()
+
 	for _, e := range t.Entries {
 		name := path.Join(at, e.Name)
 		if w.left.Entries--; w.left.Entries < 0 || ctx.Err() != nil {
@@ -187,12 +186,12 @@ func (w *writer) tree(ctx context.Context, src source, t *object.Tree, at string
 			return fmt.Errorf("invalid name of a file: %.255q", e.Name)
 		}
 		if e.Mode.IsFile() {
-			if err := w.file(src, e, path.Join(src.dir, name)); err != nil {
+			if err := w.file(src, folder, e, path.Join(src.dir, name)); err != nil {
 				return err
 			}
 			continue
 		}
-		if err := w.root.Mkdir(path.Join(src.dir, name), 0o755); err != nil {
+		if err := folder.Mkdir(e.Name, 0o755); err != nil {
 			return err
 		}
 		if e.Mode == filemode.Submodule {
@@ -210,7 +209,8 @@ func (w *writer) tree(ctx context.Context, src source, t *object.Tree, at string
 
 const lfsPointer = "version https://git-lfs.github.com/spec/"
 
-func (w *writer) file(src source, e object.TreeEntry, name string) error {
+// file writes a file or a link into its folder. name is its path below the root.
+func (w *writer) file(src source, folder *os.Root, e object.TreeEntry, name string) error {
 	blob, err := object.GetBlob(src.objects, e.Hash)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
@@ -222,27 +222,22 @@ func (w *writer) file(src source, e object.TreeEntry, name string) error {
 		return err
 	}
 	defer r.Close()
+
 	content, mode := bufio.NewReader(r), os.FileMode(0o644)
-	copyTo := func(out io.Writer) error {
-		if err := copyObject(out, content, plumbing.BlobObject, blob.Size, e.Hash); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		return nil
-	}
 	switch head, _ := content.Peek(content.Size()); {
 	case e.Mode == filemode.Symlink:
-		if err := w.root.Symlink(string(head), name); err != nil {
-			return err
-		}
-		return copyTo(io.Discard)
+		return folder.Symlink(string(head), e.Name)
 	case blob.Size < 1024 && strings.HasPrefix(string(head), lfsPointer):
 		w.missing[name] = name + " is stored in Git LFS, which skep does not read: commit the file itself, or download it in the Dockerfile"
 	case e.Mode == filemode.Executable:
 		mode = 0o755
 	}
-	f, err := w.root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+
+	f, err := folder.OpenFile(e.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
-		return err
+		return fmt.Errorf("%s: %w", name, err)
 	}
-	return errors.Join(copyTo(f), f.Close())
+	_, err = io.CopyBuffer(struct{ io.Writer }{f}, struct{ io.Reader }{content}, w.buffer[:]) // os.File would allocate its own
+
+	return errors.Join(err, f.Close())
 }

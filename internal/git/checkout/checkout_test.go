@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -92,6 +93,19 @@ func TestSimilarLargeFilesKeepTheirContent(t *testing.T) {
 	}
 	if out, err := exec.Command("git", "diff", "--no-index", "--stat", "--exit-code", want, dir).CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
+	}
+}
+
+func TestALargeFileIsNotHeldInMemory(t *testing.T) {
+	remote, commit := serve(t, "head -c 64000000 /dev/zero >video")
+
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	_, err := Branch(t.Context(), remote, "main", commit, t.TempDir(), Limits{Bytes: 1 << 30, Entries: 4})
+	runtime.ReadMemStats(&after)
+
+	if allocated := after.TotalAlloc - before.TotalAlloc; err != nil || allocated > 16<<20 {
+		t.Errorf("the checkout has allocated %d MiB: %v", allocated>>20, err)
 	}
 }
 
