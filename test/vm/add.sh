@@ -1,6 +1,6 @@
 #!/bin/bash
-# Types docs/start/three-servers.md against three stock Debian guests, two with ufw and one with firewalld: the signed .deb, the
-# desktop client built for Linux, and pebble as CA. `make test-vm PART=add` calls this.
+# Runs examples/shop with the commands of docs/start on three stock Debian guests, two with ufw and one with firewalld: the signed
+# .deb, the desktop client built for Linux, and pebble as CA. `make test-vm PART=add` calls this.
 . "$(dirname "$0")/laptop.sh"
 flags="--packages $home/dist --key $home/release.pub --acme-directory https://10.99.0.254:14000/dir --acme-ca-cert $home/pebble.pem"
 
@@ -26,13 +26,18 @@ servers() {
 	start_pebble
 }
 
-# block N: prints the Nth block of commands of the tutorial.
-block() { awk -v n="$1" '/^```/ {inside = $0 == "```sh" && ++seen == n; next} inside' docs/start/three-servers.md; }
+# block PAGE TEXT: prints the first block of commands in a page of docs/start that contains the text.
+block() {
+	awk -v text="$2" '/^```/ {if (index(lines, text)) {printf "%s", lines; exit}; inside = $0 == "```sh"; lines = ""; next}
+		inside {lines = lines $0 "\n"}' "docs/start/$1.md"
+}
+add="$(block tutorial 'node add' | head -n 1) ssh://root@b ssh://root@c"
+visit='curl --retry 30 --retry-delay 1 --retry-all-errors https://shop.example.com'
 
-# typed N WORDS: types a block, which must print the words.
+# typed COMMANDS WORDS: types commands, which must print the words.
 typed() {
 	local said
-	said=$(laptop "$(block "$1" | sed "s,node add ,&$flags ,; s,\.\./backup_key,$PWD/.cache/vm/key,; s,sftp:.*,sftp:root@10.99.0.1:/srv,")" 2>&1) &&
+	said=$(laptop "$(echo "$1" | sed "s,node add ,&$flags ,; s,\.\./backup_key,$PWD/.cache/vm/key,; s,sftp:.*,sftp:root@10.99.0.1:/srv,")" 2>&1) &&
 		grep -q -- "$2" <<<"$said" && return
 	tail -n 18 <<<"$said"
 	return 1
@@ -40,29 +45,29 @@ typed() {
 
 # interrupted SECONDS: presses Ctrl-C in node add. It fails if the command has ended before.
 interrupted() {
-	laptop "timeout -s INT $1 $(block 1 | sed "s,node add ,&$flags ,")"
+	laptop "timeout -s INT $1 ${add/node add /node add $flags }"
 	[ $? = 124 ]
 }
 
 tutorial() {
 	local image lost
-	awk -v dir="$home/shop" '/^```/ {file = $2 ~ /[.\/]/ ? dir "/" $2 : ""; next} file {print >file}' docs/start/three-servers.md
+	mkdir -p "$home/shop" && cp -r examples/shop/. "$home/shop"
 	check 'node add is interrupted' 1 interrupted 60
-	check 'node add' 1 typed 1 'The swarm is ready'
-	check 'node add again has nothing to do' 1 typed 1 '^c .* nothing'
+	check 'node add' 1 typed "$add" 'The swarm is ready'
+	check 'node add again has nothing to do' 1 typed "$add" '^c .* nothing'
 	check 'three managers have the package' 1 is 3 laptop 'for h in a b c; do ssh root@$h dpkg -S /usr/bin/skepd; done | wc -l'
 	for image in busybox redis-8.0; do check "$image is loaded on the first" 1 laptop "skep load -i $PWD/.cache/images/$image.tar"; done
-	check 'the files are committed' 1 typed 2 ''
-	check 'stack deploy' 1 typed 3 'Stack shop serves'
-	check 'HTTPS' 1 typed 4 'Hello, visitor 1'
-	check 'a change' 1 typed 5 'Welcome, visitor 2'
-	check 'a rollback' 1 typed 6 'Hello, visitor 3'
+	check 'the files are committed' 1 typed 'openssl rand -hex 16 >db_password; echo db_password >.gitignore; git init -q; git add .; git commit -qm first' ''
+	check 'stack deploy' 1 typed 'skep stack deploy shop' 'Stack shop serves'
+	check 'HTTPS' 1 typed "$visit" 'Hello, visitor 1'
+	check 'a change' 1 typed "sed -i s/Hello/Welcome/ web/index.cgi; skep stack deploy shop; $visit" 'Welcome, visitor 2'
+	check 'a rollback' 1 typed "$(block push-to-deploy 'stack rollback'); $visit" 'Hello, visitor 3'
 	lost=$(laptop 'skep service ps -f desired-state=running --format {{.Node}} shop_db')
 	[ "$lost" != vm1 ] || { lost=vm3 && check 'the database moves' 1 laptop 'skep volume move shop_data vm3'; }
-	check 'a backup' 1 typed 7 'stays with its service'
+	check 'a backup' 1 typed "$(block three-servers 'backup target add'); skep volume ls --nodes" 'stays with its service'
 	$vm cut "${lost#vm}"
-	check "$lost is lost, and the database waits" 120 typed 8 'skep backup restore'
-	check 'the restore' 1 typed 9 'Hello, visitor 4'
+	check "$lost is lost, and the database waits" 120 typed 'skep service ps --no-trunc shop_db' 'skep node recover'
+	check 'the recovery' 1 typed "skep node recover --yes $lost; $visit" 'Hello, visitor 4'
 	$vm boot 3
 	check 'it returns with its firewall' 300 laptop 'skep node ls | grep -c Ready | grep 3 && skep network doctor'
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -27,7 +28,11 @@ func TestDatabaseGuide(t *testing.T) {
 	// The nodes have the image, and must not ask Docker Hub about it.
 	own := strings.NewReplacer("/mnt/backups", share,
 		"stack deploy", "stack deploy --resolve-image never", " postgres:15", " --no-resolve-image postgres:15")
-	for _, b := range append(blocksOf(t, "docs/apps/databases.md"), blocksOf(t, "docs/operate/backups.md")...) {
+	// The guide assumes a target for backups, as a reader of the first month has.
+	addTarget := block{at: "the target", on: "m1", text: "echo a long passphrase >passphrase\n" +
+		"skep backup target add --passphrase-file passphrase offsite /mnt/backups\n"}
+	guide := slices.Insert(blocksOf(t, "docs/apps/databases.md"), 2, addTarget)
+	for _, b := range append(guide, blocksOf(t, "docs/operate/backups.md")...) {
 		if b.file != "" {
 			fleet.WriteFile(t, filepath.Join(dir, b.file), b.text)
 			continue

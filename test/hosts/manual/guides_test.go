@@ -199,6 +199,11 @@ func followAlertsGuide(g *guide) {
 			return "it has not"
 		})
 	}
+	for _, command := range []string{"--type heartbeat", "--type ntfy"} {
+		b := blockWith(g.f.T, "docs/start/three-servers.md", command)
+		b.on = "m1"
+		g.blocks = slices.Insert(g.blocks, 0, b)
+	}
 	g.shows("--type ntfy", "Test message sent to")
 	arrives("Test: ", "Sent by: skep on m1")
 	g.typeUntil("job run")
@@ -206,7 +211,6 @@ func followAlertsGuide(g *guide) {
 	g.shows("alert ls", "firing", "Job drill")
 	g.typeUntil("job run")
 	arrives("Resolved: Job drill", "non-zero exit (7)")
-	g.typeUntil("--type heartbeat")
 	g.typeUntil("--type slack")
 	g.f.Says("shop, with logs", "m1", "alert receiver ls")
 	if len(g.in.Calls("ping")) == 0 || len(g.in.Calls("hooks")) == 0 {
@@ -241,7 +245,7 @@ func followNewImagesGuide(g *guide) {
 	g.f.Do("m1", "push "+image)
 	g.typeUntil("--follow")
 	first := deployed()
-	g.f.Do("m1", "access enable --name "+managersName) // as in team.md
+	g.f.Do("m1", "access enable --name "+managersName) // as for a colleague
 	url := regexp.MustCompile(`https://\S+`).FindString(g.typeUntil("--role webhook"))
 
 	g.f.Do("m1", "commit "+g.f.Do("m1", "create skep/whoami")+" "+image)

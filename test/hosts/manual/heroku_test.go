@@ -5,6 +5,7 @@ package manual
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -31,7 +32,7 @@ func herokuPage(version string) string {
 		"echo " + version + ", $MAIL_KEY, $(psql $DATABASE_URL -qAtc 'SELECT mail FROM customers')\n"
 }
 
-// TestFromHeroku types docs/migrate/from-heroku.md.
+// TestFromHeroku types docs/migrate/from-heroku.md, with the import and the staging of the first month.
 func TestFromHeroku(t *testing.T) {
 	fleet.ParallelLong(t)
 	f := fleet.New(t, "m1")
@@ -52,6 +53,9 @@ func TestFromHeroku(t *testing.T) {
 	// The node has the images, and must not ask Docker Hub about them.
 	own := strings.NewReplacer("stack deploy", "stack deploy --resolve-image never")
 	g := &guide{f: f, own: own, dir: dir, blocks: blocksOf(t, "docs/migrate/from-heroku.md")}
+	console := slices.IndexFunc(g.blocks, func(b block) bool { return strings.Contains(b.text, "service run") })
+	g.blocks = slices.Insert(g.blocks, console, blockWith(t, tutorialPage, "pg_restore"))
+	g.blocks = append(g.blocks, blockWith(t, stagingPage, "stack copy"), blockWith(t, stagingPage, "stack promote"))
 	for i := range g.blocks {
 		g.blocks[i].on = "m1"
 	}
@@ -66,7 +70,8 @@ func TestFromHeroku(t *testing.T) {
 	g.typeUntil("service run")
 	shows("shop", "one, live key, ann@example.com")
 
-	g.blocks[1].file, g.blocks[1].text = "compose.skep.yaml", withServices(t, filepath.Join(dir, "compose.skep.yaml"), g.blocks[1].text)
+	services := g.blocks[1].text + blockWith(t, stagingPage, "post-copy").text
+	g.blocks[1].file, g.blocks[1].text = "compose.skep.yaml", withServices(t, filepath.Join(dir, "compose.skep.yaml"), services)
 	g.typeUntil("job run")
 	g.typeUntil("stack copy")
 	shows("staging", "one, test-key, nobody")
@@ -85,7 +90,8 @@ func TestFromHeroku(t *testing.T) {
 	f.Do("m1", "service update --force --quiet shop_web")
 	shows("shop", "two, live key, ann@example.com")
 
-	g.typeUntil("backup check")
+	f.Do("m1", "backup run shop_postgres")
+	f.Do("m1", "backup check shop")
 	g.finished()
 }
 

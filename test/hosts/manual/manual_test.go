@@ -30,16 +30,19 @@ func TestManual(t *testing.T) {
 	f := fleet.New(t, "host")
 	dir := t.TempDir()
 	f.Env = []string{"DOCKER_CONFIG=" + t.TempDir()} // has the contexts
-	// Each page uses what the earlier ones leave: try-it-locally.md makes the swarm, team.md deploys the stack
-	// shop, and the last three remove nodes.
+	// Each page uses what the earlier ones leave: try-it-locally.md makes the swarm, the colleague deploys the
+	// stack shop, and the last three remove nodes.
 	for _, page := range []string{
 		"README.md", "docs/start/try-it-locally.md", "docs/apps/deploy.md", "docs/operate/networks.md",
-		"docs/operate/team.md", "docs/operate/status.md", "docs/operate/troubleshooting.md",
+		colleaguePart, "docs/operate/team.md", "docs/operate/status.md", "docs/operate/troubleshooting.md",
 		compromisedPart, "docs/operate/servers.md", "docs/operate/disaster-recovery.md",
 	} {
 		blocks := blocksOf(t, page)
 		if len(blocks) == 0 {
 			t.Errorf("%s has no commands", page)
+		}
+		if page == colleaguePart {
+			blocks = append(append([]block{sealShop}, blocks...), deployAsColleague)
 		}
 		for _, b := range blocks {
 			if b.file != "" {
@@ -54,6 +57,20 @@ func TestManual(t *testing.T) {
 	}
 }
 
+// The pages assume a sealed stack shop, which these blocks make before and after the colleague gets access.
+var (
+	sealShop          = block{at: "the seal", text: "skep stack seal shop --host-name shop.example.com --memory 2g --cpus 1\n"}
+	deployAsColleague = block{at: "the colleague's deploy", text: `cat >compose.yaml <<END
+services:
+  web:
+    image: skep/whoami
+    deploy: {replicas: 2, labels: {skep.http.host: shop.example.com}}
+END
+skep --context shop stack deploy shop
+skep --context shop service ls | grep 'shop_web .* 2/2'
+`}
+)
+
 // block is a code block of a page.
 type block struct {
 	at   string // page and line
@@ -67,6 +84,7 @@ var fence = regexp.MustCompile("(?ms)^```(sh|yaml|dockerfile|procfile)\\b *([^\n
 // These parts of pages need another swarm, or another moment, than the rest of their page. A part is named
 // PAGE#HEADING and ends where the next one begins. The name of the page stands for what precedes its first part.
 const (
+	colleaguePart    = "docs/start/staging-and-team.md#Give a colleague access"
 	hooksPart        = "docs/apps/deploy.md#Run a command before or after an update"
 	newImagesPart    = "docs/apps/git-and-ci.md#Deploy new images automatically"
 	certificatesPart = "docs/apps/https.md#Get certificates"
@@ -75,7 +93,7 @@ const (
 	compromisedPart  = "docs/operate/disaster-recovery.md#Recover from a compromised server"
 )
 
-var parts = []string{hooksPart, newImagesPart, certificatesPart, proxyPart, alertsPart, compromisedPart}
+var parts = []string{colleaguePart, hooksPart, newImagesPart, certificatesPart, proxyPart, alertsPart, compromisedPart}
 
 // partAt returns the name of the part that an offset in the text of a page is in.
 func partAt(page string, text []byte, offset int) string {
@@ -122,6 +140,17 @@ func blocksOf(t *testing.T, part string) (all []block) {
 		}
 	}
 	return all
+}
+
+// blockWith returns the first block of a page, or of a part of it, that contains a text.
+func blockWith(t *testing.T, part, text string) block {
+	t.Helper()
+	all := blocksOf(t, part)
+	i := slices.IndexFunc(all, func(b block) bool { return strings.Contains(b.text, text) })
+	if i < 0 {
+		t.Fatalf("%s has no block with %q", part, text)
+	}
+	return all[i]
 }
 
 // typeBlock runs a block in a shell in dir. If a block on this host sets DOCKER_HOST, the next one

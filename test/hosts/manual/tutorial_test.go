@@ -4,10 +4,8 @@ package manual
 
 import (
 	"fmt"
-	"io/fs"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -20,15 +18,15 @@ import (
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
-// tutorial is the state of a reader of docs/start/three-servers.md.
+// tutorial is the state of a reader who runs examples/shop on three servers.
 type tutorial struct {
-	blocks   []block // that are left
 	words    *strings.Replacer
 	packages string // flags
 	mirror   string // URL of the packages
 }
 
-// TestTutorial types the tutorial and the guide for CI, against three servers without skep in a cloud's network.
+// TestTutorial runs examples/shop with commands of the first month, and types the guide for CI, against three servers
+// without skep in a cloud's network.
 func TestTutorial(t *testing.T) {
 	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
@@ -38,7 +36,7 @@ func TestTutorial(t *testing.T) {
 func typeTutorial(t *testing.T) {
 	l := newCloudServers(t)
 	ca := testca.Start(l.Fleet, "c", 0)
-	r := &tutorial{blocks: blocksOf(t, "docs/start/three-servers.md")}
+	r := &tutorial{}
 	// These packages are only downloaded and verified. TestSwarmUpgrade installs signed ones.
 	r.packages = l.Publish("dist", strings.TrimSpace(l.Sh("cat "+fleet.Repo()+"/VERSION")), "/bin/true", "/bin/true")
 	mirror := httptest.NewServer(http.FileServer(http.Dir(filepath.Join(l.Home, "dist"))))
@@ -47,7 +45,7 @@ func typeTutorial(t *testing.T) {
 	url, key := backups.StartSFTP(l.Fleet, "nas")
 	url = strings.Replace(url, l.IP("nas"), "nas.example.com", 1)
 	r.words = strings.NewReplacer(
-		"node add ", "node add "+ca.Flags+" ",
+		"node add ", "node add "+ca.Flags+" ", "node recover ", "node recover --yes ",
 		"../backup_key", key, "sftp:backup@nas.example.com:/srv/backups", url+t.TempDir(),
 	)
 	fleet.WriteFile(t, filepath.Join(l.Home, "issuer.pem"), string(ca.IssuedPEM))
@@ -63,18 +61,9 @@ func typeTutorial(t *testing.T) {
 	l.Step("lost server", r.loseServer)
 }
 
-// next returns the next commands of the tutorial, after it has copied the files before them from examples/shop.
-func (r *tutorial) next(l *sshservers.Laptop) string {
-	for ; r.blocks[0].file != ""; r.blocks = r.blocks[1:] {
-		path := filepath.Join(l.Home, "shop", r.blocks[0].file)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			l.T.Fatal(err)
-		}
-		fleet.WriteFile(l.T, path, shopFile(l.T, r.blocks[0].file))
-	}
-	text := r.blocks[0].text
-	r.blocks = r.blocks[1:]
-	return "cd shop\n" + strings.TrimSpace(r.words.Replace(text))
+// typed returns the commands of the first block of a page that contains a text.
+func (r *tutorial) typed(l *sshservers.Laptop, page, text string) string {
+	return "cd shop\n" + strings.TrimSpace(r.words.Replace(blockWith(l.T, page, text).text))
 }
 
 // checkServers shows that the servers have the obstacles that the other steps must overcome.
@@ -120,7 +109,8 @@ func (r *tutorial) refuse(l *sshservers.Laptop) {
 }
 
 func (r *tutorial) addNodes(l *sshservers.Laptop) {
-	add := r.next(l)
+	add, _, _ := strings.Cut(r.typed(l, tutorialPage, "node add"), "\nskep stack add")
+	add += " ssh://root@b ssh://root@c"
 	// The connections are lost in the middle of the uploads. The name of a step comes before the text of remote.sh.
 	l.Sh(`cp bin/ssh ssh.good
 		sed -i '1a case "$*" in *upload*"# remote.sh"*) head -c 99999 | '$PWD'/ssh.good "$@"; exit;; esac' bin/ssh`)
@@ -148,8 +138,10 @@ func (r *tutorial) addNodes(l *sshservers.Laptop) {
 func (r *tutorial) deploy(l *sshservers.Laptop) {
 	l.Load("busybox", "a") // there is no Docker Hub
 	l.Load("redis-8.0", "a")
-	l.Sh(r.next(l))
-	deploy := r.next(l)
+	example := strings.Split(strings.TrimSpace(blockWith(l.T, "examples/shop/README.md", "stack deploy").text), "\n")
+	password, deploy, visit := example[0], "cd shop\n"+example[1], example[2]
+	l.Sh("cp -r " + fleet.Repo() + "/examples/shop/. shop; cd shop\n" + password +
+		"\necho db_password >.gitignore; git init -q; git add .; git commit -q -m 'Count visitors'")
 	l.Interrupt(deploy, "Building web on a")
 	l.Interrupt(deploy, "Creating service shop_db")
 	before := logins(l, "a", "b", "c")
@@ -157,14 +149,17 @@ func (r *tutorial) deploy(l *sshservers.Laptop) {
 	if n := logins(l, "a", "b", "c") - before; n != 1 {
 		l.T.Errorf("the deploy logged in %d times, want once", n)
 	}
-	l.Shows(r.next(l), "Hello, visitor 1\n")
+	l.Shows(visit, "Hello, visitor 1\n")
 	l.Shows("skep inspect -f {{.HostConfig.LogConfig}} shop_web.1", "max-size:10m")
 
 	first := l.Sh("git -C shop rev-parse --short HEAD")
-	l.Shows(r.next(l), "Welcome, visitor 2\n", strings.TrimSpace(first)+" ", "web: image")
+	l.Sh("cd shop; sed -i s/Hello/Welcome/ web/index.cgi; git commit -q -a -m 'Say welcome'")
+	l.Sh(deploy)
+	l.Shows("curl https://shop.example.com", "Welcome, visitor 2\n")
+	l.Shows(r.typed(l, pushPage, "stack history"), strings.TrimSpace(first)+" ", "web: image")
 	l.Sh("for h in a b c; do skep -H ssh://root@$h system prune -af; done")
 	l.Shows(deploy, "nothing had to change")
-	l.Shows(r.next(l), "Hello, visitor 3\n")
+	l.Shows(r.typed(l, pushPage, "stack rollback")+"\ncurl https://shop.example.com", "Hello, visitor 3\n")
 }
 
 // resolveNames asks the cloud's name server from each host, and from each task of web.
@@ -187,8 +182,8 @@ func dockerUsesContext(l *sshservers.Laptop, servers ...string) {
 func deployFromCI(l *sshservers.Laptop) {
 	blocks := blocksOf(l.T, "docs/apps/git-and-ci.md")
 	typed := strings.NewReplacer("swarm.example.com", l.IP("a"))
-	l.Sh(typed.Replace(blocksOf(l.T, "docs/operate/team.md")[0].text)) // serves the API
-	l.Load("busybox", "a")                                             // there is no Docker Hub, so the stack gets the images of the nodes
+	l.Sh(typed.Replace(blockWith(l.T, colleaguePart, "access enable").text)) // serves the API
+	l.Load("busybox", "a")                                                   // there is no Docker Hub, so the stack gets the images of the nodes
 	l.Sh(strings.Replace(typed.Replace(blocks[0].text), "stack seal shop", "stack seal shop --image busybox --image redis:8.0", 1))
 	l.Sh("ssh root@a ufw allow 2376/tcp")
 	l.Sh(`cp -r shop job; mkdir job/skep; cp shop-ci/ca.pem job/skep
@@ -204,7 +199,7 @@ func (r *tutorial) loseServer(l *sshservers.Laptop) {
 	if l.Tasks("a", "shop_db")[0].Node != "a" {
 		l.Sh("skep volume move shop_data a")
 	}
-	l.Shows(r.next(l), "stays with its service")
+	l.Shows(r.typed(l, serversPage, "backup target add")+"\nskep volume ls --nodes", "stays with its service")
 	l.Load("redis-8.0", "b", "c")
 	l.Shows("skep info -f 'on {{.Name}}.'", "on a.")
 	dockerUsesContext(l, "a")
@@ -216,44 +211,7 @@ func (r *tutorial) loseServer(l *sshservers.Laptop) {
 	dockerUsesContext(l, "b", "c")
 
 	l.Prints("b", "service ps --no-trunc shop_db", "skep node recover a")
-	l.Shows(r.next(l), "is down")
+	l.Shows(r.typed(l, incidentsPage, "skep status"), "is down")
 	l.Running("b", "shop_web", 3)
-	l.Shows(strings.Replace(r.next(l), "--yes c", "--yes a", 1), "Hello, visitor 4\n")
-	if len(r.blocks) > 0 {
-		l.T.Errorf("%s was not typed", r.blocks[0].at)
-	}
-}
-
-// shopFile returns a file of the tutorial's application.
-func shopFile(t *testing.T, name string) string {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(fleet.Repo(), "examples/shop", name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
-
-// TestTutorialShowsTheExample fails if the files on the tutorial's page are not those of examples/shop.
-func TestTutorialShowsTheExample(t *testing.T) {
-	// The page shows all files but the README, and the password that its reader creates.
-	accounted := map[string]bool{"README.md": true, "db_password": true}
-	for _, b := range blocksOf(t, "docs/start/three-servers.md") {
-		if b.file == "" {
-			continue
-		}
-		accounted[b.file] = true
-		if text := shopFile(t, b.file); text != b.text {
-			t.Errorf("%s shows\n%s\nbut examples/shop/%s has\n%s", b.at, b.text, b.file, text)
-		}
-	}
-	err := fs.WalkDir(os.DirFS(filepath.Join(fleet.Repo(), "examples/shop")), ".", func(name string, d fs.DirEntry, err error) error {
-		if err == nil && !d.IsDir() && !accounted[name] {
-			t.Errorf("the tutorial does not show examples/shop/%s", name)
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	l.Shows(r.typed(l, incidentsPage, "node recover")+"\ncurl https://shop.example.com", "Hello, visitor 4\n")
 }
