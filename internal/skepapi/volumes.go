@@ -78,3 +78,6 @@ type TransferStatus struct {
 	// Copied and Total are bytes. Total is 0 while it is unknown.
 	Copied, Total int64
 }
+
+// LoadsDump reports whether the transfer empties its volumes for a dump, which the leader loads after the transfer.
+func (t TransferStatus) LoadsDump() bool { return t.Source == cluster.FromEmpty && t.Backup != "" }

@@ -58,6 +58,29 @@ func TestTheVolumesBesideADumpAreCopiedAndRestoredWithIt(t *testing.T) {
 	})
 }
 
+func TestALostNodeIsRecoveredFromADump(t *testing.T) {
+	inWiki(t, func(t *testing.T, w wiki) {
+		lost := w.Running("m1", "wiki", 1)[0].Node
+		w.Skep("machine", "kill", lost)
+		w.Prints("m1", "service ps --no-trunc wiki", "skep node recover "+lost)
+
+		w.Says("The dump is loaded", "m1", "node recover --yes "+lost)
+		w.has("old", "old")
+		await.Warning(w.Fleet, "m1", false, "started empty")
+	})
+}
+
+func TestARecoveryFailsIfItsDumpDoesNotLoad(t *testing.T) {
+	inWiki(t, func(t *testing.T, w wiki) {
+		w.Do("m1", "service update -d wiki --backup-load-command", "sh -c 'echo role exists >&2; exit 3'")
+		lost := w.Running("m1", "wiki", 1)[0].Node
+		w.Skep("machine", "kill", lost)
+		w.Prints("m1", "service ps --no-trunc wiki", "skep node recover "+lost)
+
+		w.Refused(1, "role exists", "m1", "node recover --yes "+lost)
+	})
+}
+
 func TestADumpThatDoesNotLoadLeavesTheServiceOnItsData(t *testing.T) {
 	inWiki(t, func(t *testing.T, w wiki) {
 		w.Do("m1", "service update -d wiki --backup-load-command", "sh -c 'echo half >/d/rows; echo role exists >&2; exit 3'")

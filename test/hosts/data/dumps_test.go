@@ -128,8 +128,8 @@ func TestBackupRestoreLoadsADump(t *testing.T) {
 	hasRows("1000")
 
 	f.Skep("machine", "kill", "w")
-	f.Prints("m", "status", "with 'skep backup restore ")
-	f.Do("m", "backup restore db")
+	f.Prints("m", "status", "'skep node recover w'")
+	f.Do("m", "node recover --yes w")
 	hasRows("1000")
 	await.Warning(f, "m", false, "started empty")
 }

@@ -110,10 +110,10 @@ func (r *recovery) run(ctx context.Context, args []string) error {
 	case inSwarm && (!r.req.DryRun || len(args) == 0):
 		if err := rawapi.GetJSON(ctx, r.docker.Client(), "/skep/recovery", &plan); err != nil {
 			ids, _ := r.restoreIDs(ctx, true)
-			dumps, _ := unloadedDumps(ctx, r.docker)
+			dumps, _ := transferwait.UnloadedDumps(ctx, r.docker)
 			loads := slices.ContainsFunc(dumps, func(b cluster.Backup) bool { return b.Load.State != "" })
 			if (len(ids) > 0 || loads) && !r.req.DryRun { // the recovery has ended, but not all data is back
-				return awaitData(ctx, r.docker, ids, "")
+				return transferwait.AwaitData(ctx, r.docker, ids, "")
 			}
 			return fmt.Errorf("the restore needs a host that is in no swarm, or a manager of one whose restore is unfinished: %w", err)
 		}
@@ -305,7 +305,7 @@ func (r *recovery) restoreData(ctx context.Context, confirmed skepapi.RecoveryPl
 		return err
 	}
 	defer printNextSteps(r.docker.Out(), confirmed) // also if a volume cannot be restored
-	if err := awaitData(ctx, r.docker, ids, ""); err != nil {
+	if err := transferwait.AwaitData(ctx, r.docker, ids, ""); err != nil {
 		return err
 	}
 	fmt.Fprintln(r.docker.Out(), "The swarm is restored. 'skep service ls' shows its services as they start.")

@@ -112,10 +112,7 @@ func printRestores(w io.Writer, plan skepapi.RestorePlan, req skepapi.ServiceRes
 // awaitRestores waits until the data of each restore is in place.
 func awaitRestores(ctx context.Context, docker command.Cli, all []skepapi.BackupRestore) (failed error) {
 	for _, r := range all {
-		err := awaitData(ctx, docker, []string{r.Transfer.ID}, r.Backup.ID)
-		if err == nil && r.Backup.Kind == cluster.BackupDump {
-			fmt.Fprintln(docker.Out(), "The dump is loaded.")
-		}
+		err := transferwait.AwaitRestore(ctx, docker, r.Transfer)
 		if failed = errors.Join(failed, err); ctx.Err() != nil {
 			break
 		}

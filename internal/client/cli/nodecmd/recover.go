@@ -79,12 +79,26 @@ func recoverNode(ctx context.Context, docker command.Cli, node string, o recover
 		return unrecovered(plan)
 	}
 
-	var ids []string
-	for _, t := range plan.Transfers {
-		ids = append(ids, t.ID)
+	return errors.Join(unrecovered(plan), awaitRecovery(ctx, docker, plan.Transfers))
+}
+
+// awaitRecovery waits until the volumes are in place, and then until the dumps are loaded.
+func awaitRecovery(ctx context.Context, docker command.Cli, transfers []skepapi.TransferStatus) error {
+	var copies []string
+	for _, t := range transfers {
+		if !t.LoadsDump() {
+			copies = append(copies, t.ID)
+		}
+	}
+	failed := transferwait.Await(ctx, docker, copies)
+
+	for _, t := range transfers {
+		if t.LoadsDump() && ctx.Err() == nil {
+			failed = errors.Join(failed, transferwait.AwaitRestore(ctx, docker, t))
+		}
 	}
 
-	return errors.Join(unrecovered(plan), transferwait.Await(ctx, docker, ids))
+	return failed
 }
 
 func confirmRecovery(ctx context.Context, docker command.Cli, yes bool) error {
