@@ -40,14 +40,14 @@ images                builds,engineapi        long Dockerfiles|DaemonKilledMidTr
 plugins               data                    long ManagedPlugins|CSIPluginOutage
 targets               data                    long BadBackupTargets|BackupRestoreLoadsADump
 dashboard             operations              long Dashboard|DashboardSetsApplicationsUp
-databases             data                    long DatabasesSurviveBackupsAndMoves|AMajorUpgradeOfPostgreSQL
+databases             data                    databases
 commands              data                    long OrdinaryCommandsKeepEveryRow|ATargetHasOneOwner
 power-cuts            data                    long PowerCutsLoseNoData
 standbys              data                    long ServersAreLostAtAnyMoment
 full-disks            builds                  long DisksNeverFill
 large-volumes         data                    long LargeVolumesOnExt4
-applications          stacks                  long ComposeApplications|WordPress|ExportsRun
-programs              stacks                  long ProgramsLoseNothing
+applications          stacks                  applications
+programs              stacks                  programs
 projects              projects                projects
 pushes                gitdeploys              long .* -skip AMonthOfCommits
 month                 gitdeploys              long AMonthOfCommits
@@ -108,7 +108,22 @@ servers() {
 	long 'SwarmGrowsFromOneServer|SwarmUpgrade'
 }
 
-# projects has its large images built here, so that the subject costs `make test-hosts` nothing.
+# The next four stages have images that `make test-hosts` does not need. The tests have no network to build them.
+databases() {
+	images/build.sh postgres-17
+	long 'DatabasesSurviveBackupsAndMoves|AMajorUpgradeOfPostgreSQL'
+}
+
+applications() {
+	images/build.sh gitea prometheus
+	long 'ComposeApplications|WordPress|ExportsRun'
+}
+
+programs() {
+	images/build.sh rabbitmq django dokuwiki postgres php
+	long ProgramsLoseNothing
+}
+
 projects() {
 	scripts/generate-projects.sh
 	long GeneratedProjects

@@ -139,7 +139,6 @@ func TestAMajorUpgradeOfPostgreSQL(t *testing.T) {
 	fleet.OnlyInLongRun(t)
 	testenv.NeedRoot(t)
 	fleet.Parallel(t)
-	fleet.Output(t, fleet.Repo(), nil, "images/build.sh", "postgres-17") // no other test needs it
 	f := fleet.New(t, "m")
 	f.Swarm([]string{"m"}, nil)
 	f.Load("postgres", "m")

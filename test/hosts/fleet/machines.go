@@ -133,7 +133,7 @@ func (f *Fleet) Load(image string, machines ...string) {
 	f.T.Helper()
 	tar := filepath.Join(Repo(), ".cache", "images", image+".tar")
 	if _, err := os.Stat(tar); err != nil {
-		f.T.Fatalf("%v: add the image to the subject in scripts/prepare.sh", err)
+		f.T.Fatalf("%v: add the image to the subject in scripts/prepare.sh, or run the test's stage of make test-long", err)
 	}
 	for _, m := range machines {
 		f.Do(m, "load -q -i "+tar)

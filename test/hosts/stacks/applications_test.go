@@ -65,7 +65,6 @@ func TestComposeApplications(t *testing.T) {
 	fleet.OnlyInLongRun(t)
 	testenv.NeedRoot(t)
 	fleet.ParallelLong(t)
-	fleet.Output(t, fleet.Repo(), nil, "images/build.sh", "gitea", "prometheus") // no other test needs them
 	cloud.Run(t, func(t *testing.T) {
 		f := cloud.NewFleet(t, projectNodes...)
 		f.Env = []string{"DB_PASSWORD=one", "DB_ROOT_PASSWORD=another", "no_proxy=*"}

@@ -192,7 +192,6 @@ func TestProgramsLoseNothing(t *testing.T) {
 	}
 	names := slices.Sorted(maps.Keys(programs))
 	images := []string{"rabbitmq", "django", "dokuwiki", "redis-8.0", "postgres", "php"}
-	fleet.Output(t, fleet.Repo(), nil, "images/build.sh", images...) // no other test of this subject needs them
 	cloud.Run(t, func(t *testing.T) {
 		l, records := newLife(t, "programs", images...), 0
 		l.services, l.compose = names, project{}
