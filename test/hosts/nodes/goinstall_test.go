@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skep-dev/skep/internal/node/runtime"
 	"github.com/skep-dev/skep/internal/testenv"
 	"github.com/skep-dev/skep/test/hosts/fixtures/releases"
 	"github.com/skep-dev/skep/test/hosts/fixtures/webclient"
@@ -65,7 +66,7 @@ func TestGoInstall(t *testing.T) {
 	pid := f.Do("m1", "inspect --format {{.State.Pid}} stays")
 	replace("m1")
 	f.Eventually("the released daemon serves", func() string {
-		if version := f.Try("m1", "info --format {{.RuncCommit.ID}}"); !strings.HasPrefix(version.Out, "1.5.") {
+		if version := f.Try("m1", "info --format {{.RuncCommit.ID}}"); strings.TrimSpace(version.Out) != runtime.PinnedRunc {
 			return version.Out + version.Err
 		}
 		return ""
