@@ -137,8 +137,8 @@ func TestBackupRestoreLoadsADump(t *testing.T) {
 	hasRows("1000")
 
 	f.Skep("machine", "kill", "w")
-	f.Prints("m", "status", "with 'skep backup restore ")
-	f.Do("m", "backup restore db")
+	f.Prints("m", "status", "'skep node recover w'")
+	f.Do("m", "node recover --yes w")
 	hasRows("1000")
 	await.Warning(f, "m", false, "started empty")
 }
@@ -148,7 +148,6 @@ func TestAMajorUpgradeOfPostgreSQL(t *testing.T) {
 	fleet.OnlyInLongRun(t)
 	testenv.NeedRoot(t)
 	fleet.Parallel(t)
-	fleet.Output(t, fleet.Repo(), nil, "images/build.sh", "postgres-17") // no other test needs it
 	f := fleet.New(t, "m")
 	f.Swarm([]string{"m"}, nil)
 	f.Load("postgres", "m")
