@@ -252,24 +252,27 @@ func hostFromEnv() string {
 	return DefaultHost
 }
 
-// gettingStarted has the commands of the pages in docs/start.
+// gettingStarted has the main commands of the pages in docs/start.
 const gettingStarted = `Getting Started:
-  node add           Install skep on servers and add them to a swarm
-  stack add          Add a database to a project
-  stack deploy       Build and deploy a Dockerfile or a Compose project
-  stack set          Give a stack variables or a host name
-  status             Show whether the swarm and its sites work
-  stack history      List the revisions of a stack
-  stack rollback     Return to an earlier revision
-  backup target add  Choose where backups are stored
-  backup run         Make a backup now
-  backup restore     Restore the volumes of a service or stack
-  node recover       Bring back the services of a lost node
-  volume ls          List volumes
-  service ps         Show where the tasks of a service run
-  node demote        Turn a manager into a worker
-  node rm            Remove a server from the swarm
-  dashboard          Open the web dashboard`
+  node add            Install skep on servers and add them to a swarm
+  stack add           Add a database to a project
+  stack deploy        Build and deploy a repository or a Compose project
+  stack set           Give a stack variables or a host name
+  exec                Run a command in a task
+  stack restart       Restart the services of a stack
+  service scale       Choose the number of replicas
+  backup target add   Choose where backups are stored
+  backup run          Make a backup now
+  alert receiver add  Choose where alerts are sent
+  status              Show whether the swarm and its sites work
+  stack follow        Deploy each commit of a git branch
+  stack history       List the revisions of a stack
+  stack rollback      Return to an earlier revision
+  stack copy          Give staging the data of production
+  stack promote       Run a tested revision in another stack
+  requests            List failed and slow requests
+  node recover        Bring back the services of a lost node
+  dashboard           Open the web dashboard`
 
 // root returns the root command, without subcommands, and the options that its global flags set.
 func (inv Invocation) root(docker *command.DockerCli) (*cobra.Command, *cliflags.ClientOptions) {
