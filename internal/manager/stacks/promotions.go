@@ -60,6 +60,11 @@ func (d *draft) promote(l *Ledger, from *source) error {
 	d.carryCommit(l, from, live.Commit)
 	d.limitPromotion(tested, live)
 
+	if f := l.Stack.Follow; f != nil && !f.Paused {
+		d.taken.notes = append(d.taken.notes, fmt.Sprintf("stack %s follows git, so its next commit replaces this revision. "+
+			"To prevent that, run 'skep stack pause %[1]s'", d.Stack))
+	}
+
 	return d.take(from, content)
 }
 

@@ -189,11 +189,11 @@ func (s *credentialOutput) save(cli command.Cli, c *credentials) error {
 func (s *credentialOutput) explain(w io.Writer, c *credentials) {
 	fmt.Fprintf(w, `
 The docker and skep commands of this user have the context %[1]q for %[2]s:
-  docker context use %[1]s
+  skep context use %[1]s
 
 To use it on another machine, copy the file that the first command writes:
-  docker context export %[1]s
-  docker context import %[1]s %[1]s.dockercontext
+  skep context export %[1]s
+  skep context import %[1]s %[1]s.dockercontext
 `, c.Name, s.host)
 }
 

@@ -238,7 +238,7 @@ func printPlan(out io.Writer, plan skepapi.RecoveryPlan) {
 		fmt.Fprintf(out, "Warning:   %s\n", warning)
 	}
 	if plan.Drill {
-		fmt.Fprintln(out, "Drill:     the services run, but reach nothing outside the swarm. No backups, schedules, alerts or certificate orders.")
+		fmt.Fprintln(out, "Drill:     the services reach nothing outside the swarm, and there are no backups, schedules, alerts or certificate orders.")
 	} else if len(plan.TakesOver) > 0 {
 		fmt.Fprintf(out, "Take-over: %s. If the former swarm still runs, its backups stop. To only test the restore, use --drill.\n",
 			strings.Join(plan.TakesOver, ", "))
