@@ -32,6 +32,8 @@ type Route struct {
 	Counted bool
 	// Interrupted means that no task serves during an update or rollback.
 	Interrupted bool `json:",omitempty"`
+	// Stopped means that the service is scaled to 0, and that no request starts it.
+	Stopped bool `json:",omitempty"`
 	// Maintenance is that of the service's stack.
 	Maintenance Maintenance `json:",omitzero"`
 }

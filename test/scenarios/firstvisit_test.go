@@ -90,7 +90,7 @@ func TestAFirstDeployAndStatusNameAClosedFirewall(t *testing.T) {
 		in := behindNAT(f, "203.0.113.1")
 		f.Do("m1", "gateway enable --no-acme")
 		in.change(func() { in.dropped = []uint16{80, 443} })
-		contains(t, f.Do("m1", deployAtDefault(f)), "Stack shop serves", "times out at the ports 80 and 443 of 203.0.113.1", "firewall")
+		contains(t, f.Do("m1", deployAtDefault(f)), "Stack shop serves", "this computer got no answer", "times out at the ports 80 and 443 of 203.0.113.1", "firewall")
 
 		in.change(func() { in.dropped, in.dials = []uint16{443}, 0 })
 		if out := f.Do("m1", deployAtDefault(f)); strings.Contains(out, "From this computer") || in.dials > 0 {

@@ -254,3 +254,21 @@ func TestMaintenanceSaysWhatItDoesNotCover(t *testing.T) {
 		warns("stack maintenance shop off", "scaled to 0 cannot answer visitors: shop_web")
 	})
 }
+
+func TestVisitorsDoNotWaitForASiteThatIsScaledToZero(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "gateway enable --no-acme")
+		f.Do("m1", "service create --name web --http-host shop.test --http-tls off site:v1")
+		visitors.Await(f, "m1", "http://shop.test/", http.StatusOK)
+		f.Do("m1", "service scale web=0")
+		time.Sleep(time.Minute)
+
+		began := time.Now() // on the fake clock
+		if visitors.Await(f, "m1", "http://shop.test/", http.StatusServiceUnavailable); time.Since(began) > time.Second {
+			t.Errorf("a visitor has waited for %v", time.Since(began))
+		}
+
+		f.Do("m1", "service scale web=1")
+		visitors.Await(f, "m1", "http://shop.test/", http.StatusOK)
+	})
+}

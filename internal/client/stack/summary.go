@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/client/english"
+	"github.com/skep-dev/skep/internal/client/reach"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -73,6 +74,10 @@ func (r *rollout) summarize(ctx context.Context) {
 	}
 	if len(uncertified) > 0 {
 		notes += "; no certificate yet for " + strings.Join(uncertified, ", ")
+	}
+
+	if r.visit != nil && r.visit.Status == 0 && r.visit.Outcome != reach.NoCertificate {
+		notes += "; this computer got no answer from it"
 	}
 
 	count := len(services)

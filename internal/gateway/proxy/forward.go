@@ -263,8 +263,9 @@ func (w *waiter) wait(m *members) bool {
 		left = g.bounds.updateWait - time.Since(x.began)
 		defer func() { x.held = time.Since(x.began) }() // the new task gets the usual time to listen
 	}
-	// Give up if too many requests wait, if the time is up, or if the router's only pool has never worked.
-	if !w.counted && !w.enter() || left <= 0 || len(x.router.pools) <= 1 && m.hopeless(2*g.bounds.wait) {
+	// Give up if too many requests wait, if the time is up, or if the router's only pool is stopped or has never worked.
+	inVain := len(x.router.pools) <= 1 && (w.service.stopped.Load() || m.hopeless(2*g.bounds.wait))
+	if !w.counted && !w.enter() || left <= 0 || inVain {
 		x.w.Header().Set("Retry-After", "5")
 		x.failBecause(http.StatusServiceUnavailable, m.reason())
 		return false

@@ -24,6 +24,7 @@ type service struct {
 	waiting atomic.Int64  // those of them that wait for a task
 
 	interrupted atomic.Bool // see feed.Service.Interrupted
+	stopped     atomic.Bool // see feed.Service.Stopped
 	maintenance atomic.Pointer[maintenance]
 
 	reported      uint64        // the part of began that was reported; owned by Gateway.report

@@ -82,6 +82,7 @@ func (u *updater) apply(update feed.Update) {
 		s.spec = spec
 		s.counted.Store(spec.Counted)
 		s.interrupted.Store(spec.Interrupted)
+		s.stopped.Store(spec.Stopped)
 		rebuild = s.setMaintenance() || rebuild // before setBackends wakes the requests that wait
 		s.setBackends()
 		rebuild = s.configure(spec.Compiled, u.g.log) || rebuild

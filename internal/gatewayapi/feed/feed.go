@@ -45,6 +45,8 @@ type Service struct {
 	Counted bool `json:",omitempty"`
 	// Interrupted means that no task serves during an update or rollback, so requests wait longer.
 	Interrupted bool `json:",omitempty"`
+	// Stopped means that no task will come, so requests do not wait.
+	Stopped bool `json:",omitempty"`
 	// Maintenance is that of the service's stack.
 	Maintenance Maintenance `json:",omitzero"`
 }

@@ -89,6 +89,9 @@ func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Servi
 			Backends: backends, Lost: lost, Counted: o.ScaleRequests > 0 || cluster.IdleTime(o) > 0, Interrupted: interrupted,
 			Maintenance: maintenance,
 		}
+		if scale := s.Spec.Mode.Replicated; scale != nil && scale.Replicas != nil {
+			r.Stopped = *scale.Replicas == 0 && cluster.IdleTime(o) == 0
+		}
 		if withLabels {
 			addLabels(r, s, compiled)
 		}

@@ -267,8 +267,10 @@ func (a *API) describe(d *draft) skepapi.Plan {
 	if p.Data {
 		answer.Losses = d.have.Losses()
 	} else {
+		// Without a target, the stack would have got local restore points if it had not been removed.
+		returns := len(d.have.Services) == 0 && d.have.Record != nil && d.have.Record.Revision > 0 && d.v.Target("") == nil
 		answer.Risks = append(answer.Risks, p.Unprotected(func(service string) bool {
-			return slices.ContainsFunc(store.Backups.List(d.v), func(b *cluster.Backup) bool { return b.Service == service && b.Stored() })
+			return returns || slices.ContainsFunc(store.Backups.List(d.v), func(b *cluster.Backup) bool { return b.Service == service && b.Stored() })
 		})...)
 	}
 	if d.Body.WithWrites {

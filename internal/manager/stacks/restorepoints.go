@@ -31,7 +31,7 @@ func restorePoints(v store.View, p *plan.Plan) []cluster.RestorePoint {
 }
 
 // backUp makes the restore points of a migration. It never lets the migration run without one, unless a user has
-// accepted that. A local one is tried only once, since a stack without backups is not held.
+// accepted that. A local one is tried only once while its node is up, since a stack without backups is not blocked.
 func (s *step) backUp() {
 	r := s.r
 	waited := s.Now.Sub(r.Entered(cluster.BackingUp))
@@ -50,11 +50,17 @@ func (s *step) backUp() {
 		if point.Done {
 			continue
 		}
-		if point.Local && !point.Tried.IsZero() && len(point.Backups) == 0 {
+
+		isIdle := point.Local && len(point.Backups) == 0
+		awaitsNode := isIdle && dataIsAway(s.v, s.service(point.Service))
+		if awaitsNode {
+			point.Tried, point.Err = time.Time{}, "the node with its data is down"
+		}
+		if isIdle && !point.Tried.IsZero() {
 			warn(r, "service "+point.Service+" has no restore point, so the migration cannot be undone for it: "+point.Err)
 			continue
 		}
-		if len(point.Backups) == 0 && s.Now.Sub(point.Tried) >= max(backupRetry, waited/5) {
+		if !awaitsNode && len(point.Backups) == 0 && s.Now.Sub(point.Tried) >= max(backupRetry, waited/5) {
 			s.do(backUp{point.Service, point.Local})
 		}
 
@@ -71,6 +77,14 @@ func (s *step) backUp() {
 		r.Blocked = missing
 		r.Enter(cluster.Blocked, s.Now)
 	}
+}
+
+// dataIsAway reports whether a volume of a service is on a node that is not up.
+func dataIsAway(v store.View, s *cluster.Service) bool {
+	return slices.ContainsFunc(slot.FirstUses(v, s), func(u slot.Use) bool {
+		home := v.Node(slot.Home(v, u.Volume))
+		return u.Keep && home != nil && !home.Up()
+	})
 }
 
 // followBackups updates a restore point from its backups, and reports whether one of them is being made. After a failure,

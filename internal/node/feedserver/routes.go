@@ -225,7 +225,8 @@ func (r *routes) next(w *watcher) feed.Update {
 			continue
 		}
 		service := feed.Service{ID: id, Name: s.Name, Created: s.Created, Compiled: s.Compiled, Labels: s.Labels, Port: s.Port, Counted: s.Counted}
-		service.Interrupted, service.Lost = s.Interrupted, s.Lost
+		service.Interrupted, service.Stopped = s.Interrupted, s.Stopped
+		service.Lost = s.Lost
 		service.Maintenance = feed.Maintenance(s.Maintenance)
 		for _, b := range s.Backends {
 			service.Backends = append(service.Backends, feed.Backend(b))
