@@ -268,7 +268,7 @@ func (a *API) describe(d *draft) skepapi.Plan {
 		answer.Losses = d.have.Losses()
 	} else {
 		// Without a target, the stack would have got local restore points if it had not been removed.
-		returns := len(d.have.Services) == 0 && d.have.Record != nil && d.have.Record.Revision > 0 && d.v.Target("") == nil
+		returns := d.have.Record.IsRemoved() && d.v.Target("") == nil
 		answer.Risks = append(answer.Risks, p.Unprotected(func(service string) bool {
 			return returns || slices.ContainsFunc(store.Backups.List(d.v), func(b *cluster.Backup) bool { return b.Service == service && b.Stored() })
 		})...)
