@@ -51,7 +51,8 @@ type generator struct {
 	secret   string            // id of the shop's
 	names    int               // used so far
 	requests map[string]string // by the ids of the containers and services that are not examined yet
-	started  int
+	refused  int               // requests that the API has refused
+	started  int               // containers that were examined
 	// more returns further faults of a running container. It may be nil.
 	more func(*container.InspectResponse) []string
 }
@@ -67,15 +68,38 @@ func TestGeneratedRequests(t *testing.T) {
 	f.Do("m1", hostVolume+"shop_bound")
 	g.shop.Do("network create shop_net")
 	for _, path := range slices.Sorted(maps.Keys(requestTypes)) {
-		for _, field := range textFields(t, reflect.TypeOf(requestTypes[path]), textField{checked: true}) {
-			for _, value := range g.valuesFor(field) {
-				g.create(path, field, value)
-			}
-		}
-		g.examine()
+		g.tryFields(path)
+		g.checkTemplate(path)
 	}
-	if t.Logf("%d requests, %d containers examined", g.names, g.started); g.started < 100 {
-		t.Error("too few requests are accepted: a template is not valid")
+}
+
+// tryFields sends the requests for one route. It fails unless most are refused or have a container that is examined.
+func (g *generator) tryFields(path string) {
+	sent := 0
+	g.refused, g.started = 0, 0
+	for _, field := range textFields(g.T, reflect.TypeOf(requestTypes[path]), textField{checked: true}) {
+		for _, value := range g.valuesFor(field) {
+			g.create(path, field, value)
+			sent++
+		}
+	}
+	g.examine()
+
+	g.T.Logf("%s: of %d requests, %d were refused and %d had a container to examine", path, sent, g.refused, g.started)
+	if g.refused+g.started < sent*3/4 {
+		g.T.Errorf("%s: too many requests were accepted and not checked", path)
+	}
+}
+
+// checkTemplate fails unless a harmless request still starts a container. Otherwise the requests before it may have been
+// refused for their template or for a limit, and not for their values.
+func (g *generator) checkTemplate(path string) {
+	before := g.started
+	g.create(path, textField{path: []string{"Labels", "note"}}, "harmless")
+	g.examine()
+
+	if g.started == before {
+		g.T.Errorf("%s: the template starts no container", path)
 	}
 }
 
@@ -164,6 +188,7 @@ func (g *generator) create(path string, field textField, value string) {
 	}
 	var made struct{ ID, Name string }
 	if status != http.StatusCreated || json.Unmarshal([]byte(answer), &made) != nil {
+		g.refused++
 		return
 	}
 	switch path {

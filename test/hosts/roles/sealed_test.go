@@ -51,25 +51,47 @@ func TestRandomCommandsKeepASeal(t *testing.T) {
 	g.client.Denied("is outside of it", "run --rm busybox:1 true")
 	g.client.Denied("is outside of it", "stack unseal shop")
 	g.client.Denied("a sealed stack cannot have", "network create shop_bridge")
-	outside, services := g.outside(), 1000
-	for range services {
+
+	outside := g.outside()
+	for range 10 {
+		g.playRound()
+	}
+
+	if d := cmp.Diff(outside, g.outside()); d != "" {
+		t.Errorf("something outside of the stack has changed:\n%s", d)
+	}
+}
+
+// playRound creates services, and fails unless most of them have a container that is examined. Each round has this
+// floor, because one for the whole test would not notice that tasks have stopped starting late in the run.
+func (g *sealedGenerator) playRound() {
+	const services, batch = 100, 20
+
+	before := g.started
+	for i := range services {
 		g.createService()
 		if g.random.IntN(4) == 0 {
 			g.createNetwork()
 		}
-		if len(g.requests) >= 15 {
+
+		if (i+1)%batch == 0 {
 			g.examine()
-			// Each service leaves a volume, and no task starts once the stack has as many as a seal allows.
-			f.Do("m1", "volume prune -af --filter label=com.docker.stack.namespace=shop")
+			g.removeVolumes()
 		}
 	}
-	g.examine()
-	if d := cmp.Diff(outside, g.outside()); d != "" {
-		t.Errorf("something outside of the stack has changed:\n%s", d)
+
+	examined := g.started - before
+	g.T.Logf("%d of %d services had a container to examine", examined, services)
+	if examined <= services/2 {
+		g.T.Error("most services were not checked: the template is not valid, or the stack has reached a limit")
 	}
-	if t.Logf("%d containers examined", g.started); g.started < services/3 {
-		t.Error("too few requests are accepted: a template is not valid")
-	}
+}
+
+// removeVolumes removes the volumes that services have left, since no task starts once the stack has as many as a seal
+// allows. A prune would skip them, because they are kept. The next call removes those whose tasks are still stopping.
+func (g *sealedGenerator) removeVolumes() {
+	names := strings.Fields(g.Do("m1", "volume ls -q --filter name=^shop_n"))
+	g.Try("m1", "volume rm", names...)
 }
 
 func (g *sealedGenerator) sender() tenant.Client {
@@ -144,9 +166,20 @@ func (g *sealedGenerator) createService() {
 	}
 	update(g.admin, "", func(spec map[string]any) {
 		spec["Mode"] = map[string]any{"Replicated": map[string]any{"Replicas": 1}}
-		delete(spec["TaskTemplate"].(map[string]any), "Placement") // it has no effect on a container, and may keep it from starting
+		makeRunnable(spec["TaskTemplate"].(map[string]any))
 	})
 	g.requests[id] = strings.Join(steps, ", ")
+}
+
+// makeRunnable resets the fields of a task that no seal restricts, and in which generated values keep it from starting.
+func makeRunnable(task map[string]any) {
+	delete(task, "Placement")
+
+	spec := task["ContainerSpec"].(map[string]any)
+	spec["Args"] = []string{"sleep", "1000"}
+	for _, field := range []string{"Command", "User", "Groups"} {
+		delete(spec, field)
+	}
 }
 
 // createNetwork creates a network, and checks it if it is accepted.
