@@ -3,6 +3,7 @@ package plan
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/skep-dev/skep/internal/api/compose"
@@ -16,12 +17,16 @@ import (
 // LastServed returns the newest revision that has served, whose content is kept, and for which fits holds. It returns a
 // zero revision if there is none. This is the one rule for the target of an undo and of a rollback.
 func (s *State) LastServed(fits func(*revision.Content) bool) *cluster.Revision {
+	return s.lastServedBefore(math.MaxInt, fits)
+}
+
+func (s *State) lastServedBefore(number int, fits func(*revision.Content) bool) *cluster.Revision {
 	return s.History.Find(func(r *cluster.Revision) bool {
 		// One that has failed its watch counts while it runs, since it fits the data better than the one before.
 		stands := r.Phase.Serves() || r.HasServed() && r.RolledBackBy == 0 && r == s.History.Live()
 		c := s.Content(r.ConfigID)
 
-		return stands && c != nil && r.Cause != cluster.ByRestart && !s.History.Reverted(r) && fits(c)
+		return r.Number < number && stands && c != nil && r.Cause != cluster.ByRestart && !s.History.Reverted(r) && fits(c)
 	})
 }
 
@@ -64,7 +69,10 @@ func (s *State) RollbackTarget(stack string, number int, o cluster.OrderOptions)
 	}
 
 	target := s.History.Get(number)
-	if number == 0 {
+	if live := s.History.Live(); o.Data && !chosen && live.BackTo == 0 && live.BackedUp() {
+		// A change of values and a restart can migrate too, and the last migration is the one to undo.
+		target = s.lastServedBefore(live.Number, func(*revision.Content) bool { return true })
+	} else if number == 0 {
 		target = s.LastServed(func(c *revision.Content) bool { return !s.deployed(c.Stack) })
 	}
 	if err := s.checkTarget(stack, number, target, o); err != nil {
