@@ -98,6 +98,13 @@ func TestALostNodeIsRecoveredFromItsStandby(t *testing.T) {
 		await.Warning(j.Fleet, "m1", true, "only the volume data.replaced-", "on node "+lost)
 		aside := j.Do(lost, "volume ls -q")
 		j.OutputIs("first\nsecond\nlost", lost, "run --rm -v "+aside+":/d busybox cat /d/rows")
+
+		j.Skep("machine", "kill", lost)
+		time.Sleep(3 * time.Minute)
+		await.Warning(j.Fleet, "m1", true, "only the volume data.replaced-")
+		j.Skep("machine", "start", lost)
+		time.Sleep(time.Minute)
+
 		j.Do("m1", "volume rm --node "+lost+" "+aside)
 		await.Warning(j.Fleet, "m1", false, "only the volume")
 

@@ -79,7 +79,7 @@ func lostWrites(v store.View, s *cluster.Service) string {
 		}
 
 		for _, c := range o.Copies {
-			if period := lostPeriod(inUse, o.Name, c); period != "" && v.Node(c.NodeID).Up() {
+			if period := lostPeriod(inUse, o.Name, c); period != "" {
 				found = append(found, fmt.Sprintf("only the volume %s on node %s has %s", o.Name, c.Hostname, period))
 			}
 		}
