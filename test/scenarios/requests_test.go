@@ -92,3 +92,20 @@ func TestAnAlertNamesTheFailingPages(t *testing.T) {
 		f.Says("sequence is full", "m1", command)
 	})
 }
+
+func TestTheAlertOfADeployNamesNoPageThatFailedBeforeIt(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		in := inbox.Start(f, "m1")
+		f.Do("m1", "gateway enable --no-acme")
+		f.Do("m1", "alert receiver add --no-test all "+in.URL+"/all")
+		deployChattyShop(f, "-path /orders -status 500")
+		time.Sleep(10 * time.Minute)
+		visitors.Get(f, "m1", "http://shop.test/orders")
+		time.Sleep(5 * time.Second)
+
+		f.Try("m1", "stack deploy shop -c "+f.File(`services: {job: {image: busybox, command: "false"}}`))
+		if m := in.Await("all", "firing deploy shop"); strings.Contains(m.Advice, "/orders") {
+			t.Errorf("the advice is %q", m.Advice)
+		}
+	})
+}

@@ -18,9 +18,17 @@ type Requests func(context.Context, nodeapi.RequestQuery) skepapi.Requests
 const pagesNamed = 3
 
 // failingPages returns sentences, with a space after them, about the pages of an alert's stack or service that have failed
-// or were slow since shortly before it. It returns "" if there are none.
+// or were slow since shortly before it, or since the start of its deploy. It returns "" if there are none.
 func (s *Sender) failingPages(ctx context.Context, v store.View, a *cluster.Alert) string {
 	q := nodeapi.RequestQuery{Since: a.Since.Add(-lead)}
+	if aboutDeploy(a) { // what failed before it is not its work
+		r := store.History(v, a.Stack).Trouble()
+		if !r.Applied {
+			return ""
+		}
+		q.Since = r.Started()
+	}
+
 	for _, service := range v.Services() {
 		if service.ID == a.ServiceID || a.Stack != "" && service.Spec.Labels[cluster.LabelStack] == a.Stack {
 			q.Services = append(q.Services, service.ID)
