@@ -140,6 +140,16 @@ func TestNothingReadsACopyBeforeItIsCleaned(t *testing.T) {
 	})
 }
 
+func TestACopyIsNotCleanedByHalfOfANewVersion(t *testing.T) {
+	inMall(t, "m1", mallVersion{}, func(m mall) {
+		stuck := `  last: {image: busybox, init: true, command: sleep 1000d, healthcheck: {test: "false", start_period: 1h}}`
+		m.Do("m1", m.deploy("live", mallVersion{number: 2, cleaning: hideCustomers, more: stuck})+" --detach")
+		m.Prints("m1", "service inspect live_web", "post-copy")
+
+		m.Refused(1, "is being deployed", "m1", "stack copy live trial")
+	})
+}
+
 func TestACopyWhoseCleaningFailsIsNotUsed(t *testing.T) {
 	failing := mallVersion{cleaning: "echo half >/d/rows; echo no such table; exit 4"}
 

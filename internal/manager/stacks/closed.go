@@ -203,6 +203,12 @@ func reduceToPrepare(from *source, stack *compose.Stack, data *volumes.CopyPlan,
 			return errs.Conflictf("the service %s, which cleans the data, cannot run in an isolated copy", live.Spec.Name)
 		}
 
+		// Its label would be that of the new version, and its image that of the old one.
+		writesIt := func(w cluster.ServiceWrite) bool { return w.Name == live.Spec.Name }
+		if r := from.History.Current(); r.Phase.UnderWay() && slices.ContainsFunc(r.Writes, writesIt) {
+			return errs.Conflictf("the service %s, which cleans the data, is being deployed: try again when that has ended", live.Spec.Name)
+		}
+
 		cleaners[at] = live
 		for _, a := range stack.Services[at].After {
 			awaited[a.Service] = true
