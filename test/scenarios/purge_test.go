@@ -146,6 +146,18 @@ func TestAPurgeOutlastsItsClientItsLeaderAndANode(t *testing.T) {
 	})
 }
 
+func TestAPurgeThatIsRepeatedWaitsForTheNextAttempt(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.deployWithData()
+		s.Skep("machine", "kill", "w1")
+		time.Sleep(time.Minute)
+		s.Refused(1, "w1", "m1", "stack rm --purge --yes --no-backup shop")
+
+		s.Do("m1", "node rm --force w1")
+		s.Says("is purged", "m1", "stack rm --purge --yes --no-backup shop")
+	})
+}
+
 func TestAPurgeSparesWhatOthersUse(t *testing.T) {
 	inShop(t, "m1", func(s shop) {
 		s.deployWithData()

@@ -46,8 +46,12 @@ func (a *API) purge(ctx context.Context, c cluster.StackCall[skepapi.PurgeReques
 		}
 
 		l := NewLedger(time.Now(), v, c.Stack)
-		if l.Stack.Purge.Active() { // the client only waits for it
-			return nil, errUnchanged
+		if l.Stack.Purge.Active() { // the client only waits for the next attempt
+			if l.Stack.RemovalErr == "" {
+				return nil, errUnchanged
+			}
+			l.Stack.RemovalErr = ""
+			return l.Changes(), nil
 		}
 
 		purge := cluster.StackPurge{Since: l.Now, KeptVolumes: c.Body.KeptVolumes}
