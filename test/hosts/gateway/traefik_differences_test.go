@@ -132,6 +132,8 @@ type difference struct {
 var traefikDifferences = []difference{
 	{"", "< Alt-Svc", `h3=":443".*`, "HTTP/3 is always on."},
 	{"", "> Forwarded", `for=[\d.]+;host="[^"]+";proto=https?`, "Some frameworks prefer it, so it is written anew and agrees with X-Forwarded-…."},
+	{"", "< X-Request-Id", "[0-9a-f]{16}", "Each request gets an id, by which `skep requests` finds it."},
+	{"", "> X-Request-Id", "[0-9a-f]{16}", "The task gets that id for its log."},
 	{"", "> X-Forwarded-Server", "", "Traefik sends the name of its container."},
 	{"", "> Accept-Encoding", "", "Traefik asks for gzip for a client that does not, and unpacks it."},
 	{"guarded.test", "> User-Agent", "", "For a client without one, Traefik's call to forwardauth has that of Go."},
