@@ -102,6 +102,31 @@ func TestADeployWithAWrongPortSaysSo(t *testing.T) {
 	})
 }
 
+func TestADetachedDeployWarnsOfARouterThatRefuses(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "gateway enable --no-acme")
+		file := f.File(`services:
+  a:
+    image: site:v1
+    deploy:
+      labels: {skep.http.host: a.test, skep.http.tls: "off", traefik.enable: "true", traefik.http.routers.a.rule: Host("r.test"),
+        traefik.http.routers.a.middlewares: "zip,absent"}
+  b:
+    image: site:v1
+    deploy:
+      labels: {skep.http.host: b.test, skep.http.tls: "off", traefik.enable: "true", traefik.http.middlewares.zip.compress: "true"}
+`)
+
+		r := f.Try("m1", "stack deploy -d --resolve-image never -c "+file+" shop")
+		if r.Exit != 0 || strings.Count(r.Err, "middleware absent") != 1 {
+			t.Errorf("want one warning of the missing middleware: %+v", r)
+		}
+		if strings.Contains(r.Err, "middleware zip") {
+			t.Errorf("a middleware of a later service is reported as missing: %s", r.Err)
+		}
+	})
+}
+
 func TestOnlyATrustedBalancerMayNameTheClient(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		send := func() string {

@@ -49,11 +49,43 @@ func (d *driver) applyStep(ctx context.Context, v store.View, r *cluster.Revisio
 	return func(r *cluster.Revision) {
 		r.Writes[slices.IndexFunc(r.Writes, func(w cluster.ServiceWrite) bool { return w.Name == op.Name })].Done = true
 
-		// A route that refuses now may be completed by a later write, so the check of the sites reports those.
+		// A route that refuses now may be completed by a later write, so those are reported after the last one.
 		for _, text := range warnings {
 			if !route.IsRefusal(text) {
 				warn(r, text)
 			}
+		}
+		warnOfRefusals(d.Store.View(), r)
+	}
+}
+
+// warnOfRefusals adds a warning for each written service of which some routes refuse requests, once all are written. A
+// client that detaches does not wait for the check of the sites, which fails a site whose routes all refuse.
+func warnOfRefusals(v store.View, r *cluster.Revision) {
+	var written []*cluster.Service
+	for _, w := range r.Writes {
+		if w.Verb == string(skepapi.Remove) {
+			continue
+		}
+
+		service := v.ServiceByName(w.Name)
+		if !w.Done || service == nil {
+			return
+		}
+		if service.Hook.Before() { // its new labels do not apply yet
+			return
+		}
+		written = append(written, service)
+	}
+
+	serves := func(x route.Route) bool { return !x.Refuse }
+	for _, service := range written {
+		routes := v.Routes()[service.ID]
+		if routes == nil || routes.Refusal() == "" {
+			continue
+		}
+		if slices.ContainsFunc(routes.Routes, serves) {
+			warn(r, "service "+service.Spec.Name+": "+routes.Refusal())
 		}
 	}
 }
