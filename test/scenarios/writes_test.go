@@ -192,7 +192,7 @@ services:
 
 // TestNoMountOfAComposeProjectLosesAWrite plays random days of a project.
 func TestNoMountOfAComposeProjectLosesAWrite(t *testing.T) {
-	for _, seed := range testenv.Seeds(t, 2) {
+	for _, seed := range testenv.Seeds(t, 2, 550967863) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inSwarm(t, "m1 w1 w2", func(t *testing.T, f *fleet.Fleet) {
 				f.Do("m1", "node update --availability pause m1")

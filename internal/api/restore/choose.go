@@ -37,6 +37,9 @@ func chooseForService(all []cluster.Backup, volumes []skepapi.NodeVolume, r skep
 	if lost := ofLostVolumes(chosen, volumes); len(lost) > 0 && len(lost) < len(chosen) && r.Until.IsZero() {
 		chosen, plan.Notes = lost, append(plan.Notes, "Only the replicas that have lost their data are restored.")
 	}
+	chosen, notes := withoutOlderStates(chosen)
+	plan.Notes = append(plan.Notes, notes...)
+
 	several := slices.ContainsFunc(chosen, func(b cluster.Backup) bool { return b.Slot != chosen[0].Slot })
 	if several && r.As+r.Node != "" {
 		return plan, errs.Invalidf("%s has backups of several replicas: for --as and --node, name one by its id", r.Service)
@@ -121,6 +124,27 @@ func withoutStaleCopies(chosen []cluster.Backup, volumes []skepapi.NodeVolume) [
 		newerDump := func(x cluster.Backup) bool { return isDump(x) && x.Slot == b.Slot && x.Requested.After(b.Requested) }
 		return isCopy(b) && slices.ContainsFunc(chosen, newerDump) && !mountsAny(volumes, b.Owner, b)
 	})
+}
+
+// withoutOlderStates drops each backup that has a volume which a later one of another replica has too, since it would
+// overwrite that. chosen has the newest first.
+func withoutOlderStates(chosen []cluster.Backup) (kept []cluster.Backup, notes []string) {
+	for _, b := range chosen {
+		inNewer := func(x cluster.TransferVolume) bool {
+			return slices.ContainsFunc(kept, func(newer cluster.Backup) bool {
+				return newer.Slot != b.Slot && newer.Requested.After(b.Requested) && (&cluster.Transfer{Volumes: newer.Sources()}).Has(x.Name)
+			})
+		}
+
+		if at := slices.IndexFunc(b.Sources(), inNewer); at >= 0 {
+			notes = append(notes, fmt.Sprintf("Skipping the backup %.12s of replica %s, since it has an older state of the volume %s. "+
+				"To restore it, name its id.", b.ID, b.Slot, b.Sources()[at].Name))
+		} else {
+			kept = append(kept, b)
+		}
+	}
+
+	return kept, notes
 }
 
 // ofLostVolumes returns the backups that have a volume which is lost.

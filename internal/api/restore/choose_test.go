@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -87,5 +88,19 @@ func TestARestoreByNameGoesByTheVolumesInUse(t *testing.T) {
 	}
 	if lost := ofLostVolumes(all, volumes); len(lost) != 1 || lost[0].ID != "second" {
 		t.Errorf("of lost volumes: %v", lost)
+	}
+}
+
+func TestTheBackupOfAFormerReplicaDoesNotOverwriteASharedVolume(t *testing.T) {
+	of := func(id, slot string, second int64) cluster.Backup {
+		return cluster.Backup{
+			ID: id, Snapshot: id, Kind: cluster.BackupVolumes, State: cluster.BackupDone, Owner: "db", Slot: slot, Requested: time.Unix(second, 0),
+			Volumes: []cluster.TransferVolume{{Name: "own" + slot}, {Name: "shared"}},
+		}
+	}
+
+	plan, err := chooseForService([]cluster.Backup{of("old1", "1", 1), of("old2", "2", 1), of("new1", "1", 2)}, nil, skepapi.ServiceRestore{Service: "db"})
+	if err != nil || len(plan.Restores) != 1 || plan.Restores[0].Backup.ID != "new1" || !strings.Contains(fmt.Sprint(plan.Notes), "old2") {
+		t.Errorf("%+v, %v", plan, err)
 	}
 }
