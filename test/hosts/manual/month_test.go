@@ -134,12 +134,13 @@ func (m *month) putOnline(l *sshservers.Laptop) {
 
 	l.Shows(m.next(l, "GREETING")+"skep stack history shop", "environment.GREETING")
 	l.Shows(m.curl+publicAddress, "Welcome, visitor 2\n")
-	l.Sh(m.next(l, "pg_restore") + "rm latest.dump")
+	l.Sh(m.next(l, "pg_restore"))
 	l.Shows(m.curl+publicAddress, "Welcome, visitor 2\n") // the dump has one visitor
 	l.Shows(m.next(l, "--host-name"), "URL: https://shop.example.com")
 	l.Shows(m.curl+"shop.example.com", "Welcome, visitor 3\n")
 
-	l.Shows("cd shop; skep stack rm --detach=false shop; skep stack deploy", "Stack shop serves")
+	// The dump is among the sources that were deployed. Other sources would be a migration without a backup, which is a risk.
+	l.Shows("cd shop; skep stack rm --detach=false shop; skep stack deploy; rm latest.dump", "Stack shop serves")
 	l.Shows(m.curl+"shop.example.com", "Welcome, visitor 4\n")
 }
 
