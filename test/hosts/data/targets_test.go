@@ -135,7 +135,7 @@ func dumps(f *fleet.Fleet) {
 	}
 	f.Do("m1", "service update --detach dumped --backup-command", "sh -c 'no_such_dump | gzip'")
 	f.Refused(1, "exited with 127", "m1", "backup run dumped")
-	f.Do("m1", "service update --detach dumped --backup-command", "true")
+	f.Do("m1", "service update --detach dumped --backup-command", "sh -c 'true | gzip'")
 	f.Refused(1, "the backup has 0B, but had 5B", "m1", "backup run dumped")
 
 	f.Do("m1", "service update --detach dumped --backup-command", "sh -c 'sleep 9999 | cat'")
