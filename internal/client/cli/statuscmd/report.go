@@ -277,6 +277,12 @@ func (a *answers) siteItems() (all []item) {
 			site.Mark, site.Word = overview.Bad, "gets no certificate"
 		}
 		it := item{Name: s.URLs[0].URL, State: site.Mark, Detail: s.Name + ", " + site.Word}
+		if others := s.URLs[1:]; len(others) > 0 {
+			it.Detail += ", also at " + others[0].URL
+			if len(others) > 1 {
+				it.Detail += fmt.Sprintf(" and %d more", len(others)-1)
+			}
+		}
 		if r := s.Requests; r != nil && r.Recent.Count > 0 && (it.State != overview.Bad || r.Recent.ServerErrors > 0) {
 			it.Detail += fmt.Sprintf(", %d of %d recent answers were 5xx", r.Recent.ServerErrors, r.Recent.Count)
 			if it.State == overview.Good && 2*r.Recent.ServerErrors > r.Recent.Count { // no problem, but worth a line

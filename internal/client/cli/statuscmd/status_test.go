@@ -78,9 +78,10 @@ func (c connected) Client() client.APIClient { return c.api }
 
 func TestStatusFitsAScreenAndTellsWhatItKnows(t *testing.T) {
 	const (
-		problems   = "/skep/problems"
-		updating   = `[{"Spec":{"Name":"db"},"ServiceStatus":{"DesiredTasks":1},"UpdateStatus":{"State":"updating"}}]`
-		runningJob = `[{"Spec":{"Name":"job","Mode":{"ReplicatedJob":{}}},"ServiceStatus":{"RunningTasks":1,"DesiredTasks":1}}]`
+		problems       = "/skep/problems"
+		updating       = `[{"Spec":{"Name":"db"},"ServiceStatus":{"DesiredTasks":1},"UpdateStatus":{"State":"updating"}}]`
+		threeAddresses = `{"Enabled":true,"Services":[{"URLs":[{"URL":"https://a.test"},{"URL":"https://b.test"},{"URL":"https://c.test"}]}]}`
+		runningJob     = `[{"Spec":{"Name":"job","Mode":{"ReplicatedJob":{}}},"ServiceStatus":{"RunningTasks":1,"DesiredTasks":1}}]`
 	)
 	outage := `[{"Kind":"node","NodeID":"n7","Severity":"error","Reason":"a\u001b[2J\nb","Advice":"Start it."},` +
 		array(40, `{"Kind":"site","ServiceID":"s#","Severity":"error","Title":"web# fails","Cause":"node/n7"}`)[1:]
@@ -92,6 +93,7 @@ func TestStatusFitsAScreenAndTellsWhatItKnows(t *testing.T) {
 		"well":       {nil, 0, "Nodes ok 50 of 50|Backups ok 100 of 100 the oldest|No receiver|Nothing is wrong", "node7"},
 		"update":     {daemon{"/services": updating}, 0, "may not answer yet: db (0/1 tasks).", "Nothing is wrong"},
 		"job":        {daemon{"/services": runningJob}, 0, "job runs|Nothing is wrong", "may not answer"},
+		"addresses":  {daemon{"/skep/gateway": threeAddresses}, 0, "https://a.test|also at https://b.test and 1 more", "c.test"},
 		"deploy":     {daemon{problems: `[{"Condition":"deploy","Stack":"shop5"}]`}, 2, "bad shop5|busy shop0|revision 3 starting", "shop6"},
 		"note":       {daemon{problems: `[{"NodeID":"n1","Severity":"note","Title":"Set"}]`}, 0, "Note: Set", "bad"},
 		"outage":     {daemon{problems: outage}, 2, "bad node7|bad https://0.test|a [2J b|Leads to: web0|37 more|Start it.|1 problem.", "\x1b"},
