@@ -40,7 +40,7 @@ var siteRules = []Rule{
 		text:   "service %[1]s: %[2]s",
 	},
 	{
-		Kind: Site, Scope: Service, Check: "services", Severe: true, MinDelay: causeTime,
+		Kind: Site, Scope: Service, Check: "services", Severe: true, MinDelay: blipTime,
 		Causes: append(outageCauses(), Routes, CertificateExpired),
 		Title:  "Requests to service NAME fail",
 		When:   "A fifth of its recent requests got a status of 5xx or no answer, or a page that has worked [now fails](site-checks.md#when-a-site-counts-as-failing).",
@@ -84,6 +84,10 @@ var siteRules = []Rule{
 
 // causeTime is how long the cause of failing requests may take to be found.
 const causeTime = 30 * time.Second
+
+// blipTime is how long a site may count as failing for an outage of a few seconds. Gateways report every ten seconds, and
+// only 16 seconds without a failure end that.
+const blipTime = 45 * time.Second
 
 // outageCauses returns the kinds that can keep a site from answering.
 func outageCauses() []Kind {
