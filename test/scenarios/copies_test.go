@@ -66,7 +66,12 @@ func TestACopyIntoAStackKeepsItsCodeAndSetsItsDataAside(t *testing.T) {
 		}
 		m.has("live", "customer", 1)
 
-		m.Do("m1", "stack copy --yes live staging")
+		var out bytes.Buffer
+		args := []string{fleet.SkepBin(), "stack", "copy", "--yes", "live", "staging"}
+		exit := m.Start(m.t.Context(), []string{"DOCKER_HOST=unix://" + m.Socket("m1")}, args, &out, &out)()
+		if before, _, _ := strings.Cut(out.String(), "Waiting"); exit != 0 || !strings.Contains(before, "no job removes") {
+			t.Fatalf("exit code %d, want the warnings before the work:\n%s", exit, &out)
+		}
 		m.has("staging", "customer", 2)
 		m.serves("staging", 2)
 		m.has("live", "customer", 1)
@@ -137,6 +142,15 @@ func TestNothingReadsACopyBeforeItIsCleaned(t *testing.T) {
 		m.Says("cleaned copy of live", "m1", "stack copy live trial")
 		m.has("trial", "nobody", 1)
 		m.hasOnly("live", "staging", "trial")
+	})
+}
+
+func TestACopyIsRefusedIfOnlyItsTargetHasTheCleaning(t *testing.T) {
+	inMall(t, "m1", mallVersion{}, func(m mall) {
+		m.addStaging(mallVersion{cleaning: hideCustomers})
+
+		m.Refused(1, "only that of live counts", "m1", "stack copy --yes live staging")
+		m.has("staging", "tester", 1)
 	})
 }
 

@@ -20,6 +20,7 @@ import (
 // findings collects what the user of a deploy must hear or decide, so that each is shown once.
 type findings struct {
 	warnings []string
+	printed  int // how many of warnings
 	accepted []cluster.Risk
 	// decide returns the risks that the user accepts, or an error that stops the deploy. If it is nil, none is accepted.
 	decide func(context.Context, []cluster.Risk) ([]cluster.Risk, error)
@@ -33,10 +34,10 @@ func (f *findings) warn(text string) {
 
 // flush prints the warnings so far.
 func (f *findings) flush(out *streams.Out) {
-	for _, w := range f.warnings {
+	for _, w := range f.warnings[f.printed:] {
 		fmt.Fprintln(out, painter(out).in(yellow, "Warning:"), w)
 	}
-	f.warnings = nil
+	f.printed = len(f.warnings)
 }
 
 // review passes the risks that are not accepted yet to decide, and records its answer.
@@ -74,6 +75,7 @@ func (f *runFlags) decideByHand(docker command.Cli, strict, remedy bool) {
 			for _, risk := range risks {
 				f.warn(risk.String())
 			}
+			f.flush(docker.Err()) // while the user can still interrupt
 			return risks, nil
 		case f.dryRun:
 			return nil, nil

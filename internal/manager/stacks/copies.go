@@ -52,6 +52,12 @@ func isVacant(v store.View, s *cluster.Stack) bool {
 // replaceData plans the restart of a stack with the data of another. Its jobs and hooks run, since the data may lack their
 // migrations.
 func (d *draft) replaceData(l *Ledger, from *source) error {
+	// The label shows that the data is meant to be cleaned, so the acceptance of a risk must not let it in as it is.
+	if own := l.cleaners(); len(own) > 0 && len(from.cleaners()) == 0 && !from.Stack.IsClosed() && !l.Stack.IsClosed() {
+		return errs.Conflictf("nothing was copied: %s has the label %s, but only that of %s counts, which has none yet. Deploy it there first",
+			own[0].Spec.Name, labels.HookPostCopy, from.Stack.Name)
+	}
+
 	d.revision.Cause, d.revision.Order.RunJobs = cluster.ByRestart, true
 	d.runs(l.History.Live())
 	d.revision.Older = l.History.RolledBack()

@@ -88,8 +88,8 @@ func (s *source) contentAt(at time.Time) (*revision.Content, error) {
 }
 
 // cleaners returns the services with the label labels.HookPostCopy.
-func (s *source) cleaners() []*cluster.Service {
-	return filter(ownServices(s.v, s.Stack.Name, nil), func(x *cluster.Service) bool { return x.Options().HookPostCopy != nil })
+func (l *Ledger) cleaners() []*cluster.Service {
+	return filter(ownServices(l.v, l.Stack.Name, nil), func(x *cluster.Service) bool { return x.Options().HookPostCopy != nil })
 }
 
 // payload returns the data of a secret or config that the stack owns or mounts, or nil. A limited client can name any
