@@ -285,7 +285,7 @@ func (a *answers) siteItems() (all []item) {
 		}
 		if r := s.Requests; r != nil && r.Recent.Count > 0 && (it.State != overview.Bad || r.Recent.ServerErrors > 0) {
 			it.Detail += fmt.Sprintf(", %d of %d recent answers were 5xx", r.Recent.ServerErrors, r.Recent.Count)
-			if it.State == overview.Good && 2*r.Recent.ServerErrors > r.Recent.Count { // no problem, but worth a line
+			if it.State == overview.Good && 5*r.Recent.ServerErrors >= r.Recent.Count { // no problem if few clients get them
 				it.State = overview.Busy
 			}
 		}
