@@ -56,3 +56,15 @@ func TestAStoredVariableOutlivesItsStack(t *testing.T) {
 		f.Prints("m1", "service logs shop_web", "mode=production")
 	})
 }
+
+func TestTheLastLineOfAChangedValueCountsTheWholeStack(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "stack set shop MODE=first")
+		f.Do("m1", "stack deploy shop -c", f.File(`services:
+  web: {image: busybox, init: true, command: sleep 1d, environment: {MODE: "${MODE}"}}
+  db: {image: busybox, init: true, command: sleep 1d}
+`))
+
+		f.Says("Stack shop serves: 2 services, 2 tasks", "m1", "stack set shop MODE=second --apply")
+	})
+}

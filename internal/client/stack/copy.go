@@ -115,7 +115,7 @@ func announce(w io.Writer, d *Deployment) {
 func summarizeCopy(w io.Writer, r *cluster.Revision, services int) {
 	text := fmt.Sprintf("Stack %s runs on a %s: %s", r.Stack, revision.Title(r), english.Count(services, "service"))
 	if r.Cause == cluster.ByCopy {
-		text += ", closed. Remove it with: skep stack rm --volumes " + r.Stack
+		text += ", isolated. Remove it with: skep stack rm --volumes " + r.Stack
 	} else if r.Cause == cluster.ByRestart {
 		text += ". To go back, find the newest volumes " + r.Stack + "_*" + cluster.AsideMark + "* with 'skep volume ls --nodes', " +
 			"and run 'skep volume move --existing VOLUME NODE' for each"

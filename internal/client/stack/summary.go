@@ -60,6 +60,10 @@ func (r *rollout) summarize(ctx context.Context) {
 		fmt.Fprintln(out, sanitize.Text(line))
 	}
 
+	if r.plan.Want == nil && r.plan.target == nil { // the revision may have written only a part of the stack
+		services = r.history.Services
+	}
+
 	state, tasks, notes := "serves", 0, ""
 	if len(now.Unanswered) > 0 {
 		state = "runs, but " + strings.Join(now.Unanswered, "; ")
