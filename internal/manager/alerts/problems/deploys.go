@@ -55,6 +55,8 @@ func (p *Found) setFailure(h cluster.History, r *cluster.Revision) {
 		p.Advice = "It still runs. Push a correction, or run 'skep stack rollback " + p.Name + "' if the former version fits the data."
 	case r.FailedWith(cluster.FailedCancelled):
 		p.advise(h, r, undone)
+	case r.HasServed() && undone:
+		p.Title = "A commit to stack " + p.Name + " was rolled back"
 	}
 }
 

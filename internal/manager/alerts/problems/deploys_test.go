@@ -61,3 +61,17 @@ func TestTheAdviceForAFailedDeployFollowsItsUndo(t *testing.T) {
 		}
 	}
 }
+
+func TestACommitThatHasServedIsNotCalledUndeployed(t *testing.T) {
+	for phase, want := range map[cluster.Phase]string{cluster.Starting: "was not deployed", cluster.Monitoring: "was rolled back"} {
+		r := &cluster.Revision{Number: 2, Cause: cluster.ByCommit, Applied: true, RolledBackBy: 3}
+		r.Enter(phase, time.Now())
+		r.Fail(cluster.Failure{}, time.Now())
+
+		p := Found{ProblemStatus: Describe(health.Condition{Kind: health.Commit}, "shop")}
+		p.setRevision(cluster.History{r, {Number: 3, Phase: cluster.Served, Cause: cluster.ByAutoRollback, BackTo: 1}})
+		if !strings.HasSuffix(p.Title, want) {
+			t.Errorf("it has failed while %s: %q", phase, p.Title)
+		}
+	}
+}
