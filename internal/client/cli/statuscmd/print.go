@@ -107,6 +107,8 @@ func (p printer) report(r report) {
 	case r.State != overview.Good:
 	case len(r.Unreached) > 0:
 		p.line("The swarm reports no problem, but this computer does not reach %s.", english.Count(len(r.Unreached), "site"))
+	case len(r.erring) > 0:
+		p.line("No problem is reported, but many recent answers of %s were errors. See: skep requests", r.erring[0])
 	case r.Moved != "":
 		p.line("The swarm reports no problem, but its public address may have changed.")
 	case len(r.unready) > 0:

@@ -46,6 +46,7 @@ type report struct {
 	Moved     string         `json:",omitempty"`
 
 	unready []string // see answers.unreadyServices
+	erring  []string // the services for which hasManyErrors holds
 	costs   string   // see answers.costs
 }
 
@@ -140,6 +141,11 @@ func (a *answers) report(now time.Time) report {
 	}
 	for _, service := range slices.Sorted(maps.Keys(a.unreached)) {
 		r.Unreached = append(r.Unreached, a.unreached[service])
+	}
+	for _, s := range a.gateway.Services {
+		if hasManyErrors(s) && !s.Maintenance {
+			r.erring = append(r.erring, s.Name)
+		}
 	}
 	for _, n := range a.nodes {
 		node := overview.NodeOf(n, a.problems)
@@ -266,6 +272,13 @@ func (a *answers) unreadyServices() (all []string) {
 	return all
 }
 
+// hasManyErrors reports whether at least five and a fifth of a site's recent answers were server errors. The leader makes
+// no problem of that if only a few clients get them.
+func hasManyErrors(s skepapi.RoutedService) bool {
+	r := s.Requests
+	return r != nil && r.Recent.ServerErrors >= 5 && 5*r.Recent.ServerErrors >= r.Recent.Count
+}
+
 // siteItems returns an item for each service with addresses, under the first of them.
 func (a *answers) siteItems() (all []item) {
 	for _, s := range a.gateway.Services {
@@ -285,7 +298,7 @@ func (a *answers) siteItems() (all []item) {
 		}
 		if r := s.Requests; r != nil && r.Recent.Count > 0 && (it.State != overview.Bad || r.Recent.ServerErrors > 0) {
 			it.Detail += fmt.Sprintf(", %d of %d recent answers were 5xx", r.Recent.ServerErrors, r.Recent.Count)
-			if it.State == overview.Good && 5*r.Recent.ServerErrors >= r.Recent.Count { // no problem if few clients get them
+			if it.State == overview.Good && hasManyErrors(s) {
 				it.State = overview.Busy
 			}
 		}

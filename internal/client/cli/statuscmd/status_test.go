@@ -95,7 +95,7 @@ func TestStatusFitsAScreenAndTellsWhatItKnows(t *testing.T) {
 		"update":     {daemon{"/services": updating}, 0, "may not answer yet: db (0/1 tasks).", "Nothing is wrong"},
 		"job":        {daemon{"/services": runningJob}, 0, "job runs|Nothing is wrong", "may not answer"},
 		"addresses":  {daemon{"/skep/gateway": threeAddresses}, 0, "https://a.test|also at https://b.test and 1 more", "c.test"},
-		"errors":     {daemon{"/skep/gateway": aThirdFails}, 0, "busy https://a.test|10 of 30 recent answers", "Sites ok"},
+		"errors":     {daemon{"/skep/gateway": aThirdFails}, 0, "busy https://a.test|10 of 30 recent answers|See: skep requests", "Nothing is wrong"},
 		"deploy":     {daemon{problems: `[{"Condition":"deploy","Stack":"shop5"}]`}, 2, "bad shop5|busy shop0|revision 3 starting", "shop6"},
 		"note":       {daemon{problems: `[{"NodeID":"n1","Severity":"note","Title":"Set"}]`}, 0, "Note: Set", "bad"},
 		"outage":     {daemon{problems: outage}, 2, "bad node7|bad https://0.test|a [2J b|Leads to: web0|37 more|Start it.|1 problem.", "\x1b"},
