@@ -96,7 +96,7 @@ func keptHere(ctx context.Context, docker command.Cli) []string {
 	var lines []string
 	for _, v := range local.Items {
 		if v.Status[cluster.StatusKept] == true && !strings.Contains(v.Name, cluster.AsideMark) {
-			lines = append(lines, "Volume "+v.Name+": move it first, on a manager: skep volume move "+v.Name+" NODE")
+			lines = append(lines, "Volume "+v.Name+": if a manager still lists it on this node, move it first there: skep volume move "+v.Name+" NODE")
 		}
 	}
 	if slices.Sort(lines); len(lines) > 0 {
