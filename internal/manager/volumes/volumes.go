@@ -123,7 +123,9 @@ func lastBackup(v store.View, row skepapi.NodeVolume) (last time.Time) {
 		has := slices.ContainsFunc(b.Sources(), func(x cluster.TransferVolume) bool {
 			return x.ID == row.ID || x.ID == "" && x.Name == row.Name && b.NodeID == row.NodeID
 		})
-		if aside && b.Started.After(v.EditVolume(row.Name).CreatedAt) && !b.HasVolume(row.Name, "") {
+		// A node that was away reports such a volume late, when its successor elsewhere has backups already.
+		ofSuccessor := b.NodeID != row.NodeID || b.Started.After(v.EditVolume(row.Name).CreatedAt)
+		if aside && ofSuccessor && !b.HasVolume(row.Name, "") {
 			continue
 		}
 		if has && b.State == cluster.BackupDone && b.Swarm == "" && !b.Shrunk && !b.Local() && b.Started.After(last) {
