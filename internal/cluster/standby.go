@@ -1,6 +1,9 @@
 package cluster
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // MaxPassPause is the longest time for which a pass, which feeds standbys and frequent backups, freezes a task.
 const MaxPassPause = time.Second
@@ -27,5 +30,18 @@ type LostWrites struct {
 // MaxLostWrites is how many of its recoveries a volume remembers.
 const MaxLostWrites = 8
 
-// StandbyMark ends the name of a standby that was set aside as a volume.
-const StandbyMark = "-standby"
+// standbyMark ends the name of a standby that was set aside as a volume.
+const standbyMark = "-standby"
+
+const standbyLayout = "20060102-150405"
+
+// StandbySuffix returns what is added to the name of a standby from a time when it is set aside.
+func StandbySuffix(at time.Time) string {
+	return AsideMark + at.UTC().Format(standbyLayout) + standbyMark
+}
+
+// StandbyTime returns the time of a volume whose name has a StandbySuffix, to the second.
+func StandbyTime(name string) (at time.Time, ok bool) {
+	at, err := time.Parse(AsideMark+standbyLayout+standbyMark, strings.TrimPrefix(name, FormerName(name)))
+	return at, err == nil
+}

@@ -176,6 +176,33 @@ func TestARecoveryTakesABackupIfNoStandbyIsLeft(t *testing.T) {
 	})
 }
 
+func TestAfterARecoveryOnlyWhatHasLostWritesIsAProblemAndHasNoBackup(t *testing.T) {
+	withJournal(t, "m1 w1 w2", "", func(t *testing.T, j journal) {
+		backups.AddShare(j.Fleet, "m1")
+		j.writeAndWait("first")
+		time.Sleep(5 * time.Second)
+		j.write("backed-up")
+		j.Do("m1", "backup run db")
+		j.write("lost")
+
+		lost := j.lose()
+		j.Says("from its backup", "m1", "node recover --yes "+lost)
+		j.Prints("m1", "volume ls --nodes", "-standby")
+		time.Sleep(time.Minute)
+		await.Warning(j.Fleet, "m1", false, "only the volume")
+
+		j.Do("m1", "backup run db")
+		recovered := time.Now().Add(-time.Minute)
+		j.Skep("machine", "start", lost)
+		await.Warning(j.Fleet, "m1", true, "only the volume data.replaced-", "on node "+lost)
+		for _, v := range apiclient.List[skepapi.NodeVolume](j.Fleet, "m1", "/skep/volumes") {
+			if v.Name != "data" && v.LastBackup.After(recovered) {
+				t.Errorf("%s is said to have the backup of its successor", v.Name)
+			}
+		}
+	})
+}
+
 func TestWithoutACopyNothingIsRecovered(t *testing.T) {
 	withJournal(t, "m1 w1 w2", "--label skep.standby=false", func(t *testing.T, j journal) {
 		j.writeAndWait("row")

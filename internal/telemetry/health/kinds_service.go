@@ -185,7 +185,7 @@ var serviceRules = []Rule{
 	},
 	{
 		Kind: LostWrites, Scope: Service, Check: "services", Alert: "lost-writes", Delay: Prompt,
-		Title:  "A node that has returned has writes that service NAME lacks",
+		Title:  "A copy has writes that service NAME lacks",
 		When:   "After a recovery, until the copy of the lost node is removed or used again.",
 		Remedy: "Mount that copy in a second service, and take from it what you need. Then run 'skep volume rm --node NODE VOLUME'.",
 		text:   "service %[1]s: %[2]s",

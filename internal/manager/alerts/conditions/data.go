@@ -93,8 +93,12 @@ func lostWrites(v store.View, s *cluster.Service) string {
 
 // lostPeriod describes the writes that a copy with a name has and the volume in use lacks, or returns "".
 func lostPeriod(inUse *cluster.LocalVolume, name string, c cluster.VolumeCopy) string {
-	if strings.HasSuffix(name, cluster.StandbyMark) {
-		return "what a standby had that was not used"
+	if at, wasStandby := cluster.StandbyTime(name); wasStandby {
+		next := slices.IndexFunc(inUse.LostWrites, func(lost cluster.LostWrites) bool { return !lost.Until.Before(at) })
+		if next >= 0 && inUse.LostWrites[next].Since.Sub(at) >= time.Second { // the recovery had a newer copy
+			return ""
+		}
+		return "the last writes before " + at.Format(cluster.BackupTime)
 	}
 
 	for _, lost := range inUse.LostWrites {

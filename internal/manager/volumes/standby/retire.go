@@ -40,7 +40,7 @@ func (p *planner) planRetirements(units []*Unit) {
 			case deleted:
 				p.repeat(retire{n.ID, x, ""}, retryAfter)
 			case setAside:
-				p.repeat(retire{n.ID, x, cluster.AsideMark + x.At.UTC().Format("20060102-150405") + cluster.StandbyMark}, retryAfter)
+				p.repeat(retire{n.ID, x, cluster.StandbySuffix(x.At)}, retryAfter)
 			}
 		}
 
