@@ -17,7 +17,7 @@ import (
 )
 
 func TestAnyMixOfDeploysEndsOnOneRevision(t *testing.T) {
-	for _, seed := range testenv.Seeds(t, 2) {
+	for _, seed := range testenv.Seeds(t, 2, 574428668) {
 		managers := "m1" // it is lost and returns, which takes less time to simulate
 		if seed%8 == 0 {
 			managers = "m1 m2 m3"

@@ -44,6 +44,14 @@ func describeSwap(r *cluster.Revision, x cluster.Restore) string {
 // fetch has the nodes fetch and verify all backups while the stack still runs. A failure changes nothing.
 func (s *step) fetch() {
 	r := s.r
+
+	// Just after an election no node would be suitable.
+	reconnects := func(n *cluster.Node) bool { return !n.Up() && !n.Down() && s.Now.Sub(n.Status.Since) < obstacleWait }
+	if slices.ContainsFunc(s.v.Nodes(), reconnects) {
+		r.Waits = "the nodes to connect"
+		return
+	}
+
 	if r.Copy != nil && !r.Copy.Staged {
 		stageCopy(s)
 		return
