@@ -11,7 +11,8 @@ unit() {
 	mapfile -t packages < <(unit_packages | tac) # the scenarios and simulations take longest, so they start first
 	# The slowest tests wait for real timers, so more run at once than there are cores.
 	# Most of skep's own packages are compiled twice, with and without their tests, and inlining makes that slow.
-	GOGC=${GOGC:-400} gotest -gcflags='./...=-l -dwarf=false' -short -p $(($(nproc) + 1)) -parallel 16 "${packages[@]}" || code=$?
+	# On two cores that also compile, the scenarios can take more than the ten minutes that Go allows.
+	GOGC=${GOGC:-400} gotest -gcflags='./...=-l -dwarf=false' -short -timeout 30m -p $(($(nproc) + 1)) -parallel 16 "${packages[@]}" || code=$?
 	summary -brief
 	echo "Not run: the tests that need root or more programs. Run them with: make test-hosts"
 	return $code
