@@ -43,7 +43,7 @@ func (d *draft) closedCopy(l *Ledger, from *source) error {
 
 	// A cleaning job is written for the present schema, and other code may not start on data that is older than it.
 	at := l.Now
-	if until := d.Body.Time; !until.IsZero() && (d.temporary.Check || len(from.cleaners()) == 0) {
+	if until := d.Body.Time; !until.IsZero() && (d.temporary.Check || len(cleanersOf(from.Ledger)) == 0) {
 		at = lastBackupTime(l.v, from.Stack.Name, until)
 	}
 	stored, err := from.contentAt(at)
@@ -197,7 +197,7 @@ func reduceToPrepare(from *source, stack *compose.Stack, data *volumes.CopyPlan,
 	cleaners := map[int]*cluster.Service{}
 	awaited := map[string]bool{}
 
-	for _, live := range filter(from.cleaners(), func(*cluster.Service) bool { return cleans }) {
+	for _, live := range filter(cleanersOf(from.Ledger), func(*cluster.Service) bool { return cleans }) {
 		at := slices.IndexFunc(stack.Services, func(s compose.Service) bool { return compose.ServiceName(from.Stack.Name, s.Name) == live.Spec.Name })
 		if at < 0 {
 			return errs.Conflictf("the service %s, which cleans the data, cannot run in an isolated copy", live.Spec.Name)

@@ -53,7 +53,7 @@ func isVacant(v store.View, s *cluster.Stack) bool {
 // migrations.
 func (d *draft) replaceData(l *Ledger, from *source) error {
 	// The label shows that the data is meant to be cleaned, so the acceptance of a risk must not let it in as it is.
-	if own := l.cleaners(); len(own) > 0 && len(from.cleaners()) == 0 && !from.Stack.IsClosed() && !l.Stack.IsClosed() {
+	if own := cleanersOf(l); len(own) > 0 && len(cleanersOf(from.Ledger)) == 0 && !from.Stack.IsClosed() && !l.Stack.IsClosed() {
 		return errs.Conflictf("nothing was copied: %s has the label %s, but only that of %s counts, which has none yet. Deploy it there first",
 			own[0].Spec.Name, labels.HookPostCopy, from.Stack.Name)
 	}
@@ -93,7 +93,7 @@ func (d *draft) planData(from *source, specs []*swarm.ServiceSpec) (*volumes.Cop
 
 	// An isolated copy that is given further was cleaned when it was made.
 	if d.temporary.For == "" && len(data.Pairs) > 0 {
-		c.Cleans = len(from.cleaners()) > 0 && !from.Stack.IsClosed()
+		c.Cleans = len(cleanersOf(from.Ledger)) > 0 && !from.Stack.IsClosed()
 		if c.Cleans || slices.ContainsFunc(data.Pairs, volumes.VolumePair.IsDump) {
 			c.Via = cluster.TemporaryName(d.Stack, "copy", ident.New())
 		}
@@ -150,7 +150,7 @@ func (d *draft) risksOfReplacing(from *source, data *volumes.CopyPlan) []cluster
 		Remedy: "Its present data is then set aside in volumes *" + cluster.AsideMark + "*",
 	}}
 
-	if len(from.cleaners()) == 0 && !d.have.Record.IsClosed() {
+	if len(cleanersOf(from.Ledger)) == 0 && !d.have.Record.IsClosed() {
 		risks = append(risks, cluster.Risk{
 			Code: cluster.DataNotCleaned, Subject: subject,
 			Text:   "no job removes personal data from the copy, so " + d.Stack + " could write to the customers of " + from.Stack.Name,
@@ -199,7 +199,7 @@ func (d *draft) seedPreview(ctx context.Context, a *API, l *Ledger) error {
 	}
 
 	from := newSource(ctx, a, of, d.Stack)
-	if len(from.cleaners()) == 0 {
+	if len(cleanersOf(from.Ledger)) == 0 {
 		return errs.Invalidf("the preview gets no data, because no service of %s has the label %s to clean it", of.Stack.Name, labels.HookPostCopy)
 	}
 

@@ -87,8 +87,8 @@ func (s *source) contentAt(at time.Time) (*revision.Content, error) {
 	return content, nil
 }
 
-// cleaners returns the services with the label labels.HookPostCopy.
-func (l *Ledger) cleaners() []*cluster.Service {
+// cleanersOf returns the services of a stack with the label labels.HookPostCopy.
+func cleanersOf(l *Ledger) []*cluster.Service {
 	return filter(ownServices(l.v, l.Stack.Name, nil), func(x *cluster.Service) bool { return x.Options().HookPostCopy != nil })
 }
 
