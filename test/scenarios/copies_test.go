@@ -22,7 +22,7 @@ func TestAClosedCopyHasTheDataAndNoWayInOrOut(t *testing.T) {
 		m.Do("m1", "exec live_db.1 sh -c", "echo 7 >/d/schema") // a migration would put 1 back
 
 		r := m.Try("m1", "stack copy live trial")
-		contains(t, r.Out+r.Err, "trial_data gets the data of live_data", "service agent is left out, since it needs", "closed")
+		contains(t, r.Out+r.Err, "trial_data gets the data of live_data", "service agent is left out, since it needs", "services, isolated")
 		m.has("trial", "customer", 7)
 		m.OutputIs("token of live\nlive\npage1", "m1", "exec trial_web.1 sh -c", "cat /run/secrets/token; echo; echo $MODE; cat /site/page")
 

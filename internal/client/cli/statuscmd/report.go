@@ -46,7 +46,7 @@ type report struct {
 	Moved     string         `json:",omitempty"`
 
 	unready []string // see answers.unreadyServices
-	erring  []string // the services for which hasManyErrors holds
+	erring  []string // the services with many errors that nothing explains
 	costs   string   // see answers.costs
 }
 
@@ -143,7 +143,7 @@ func (a *answers) report(now time.Time) report {
 		r.Unreached = append(r.Unreached, a.unreached[service])
 	}
 	for _, s := range a.gateway.Services {
-		if hasManyErrors(s) && !s.Maintenance {
+		if hasManyErrors(s) && !s.Maintenance && !a.explainsErrors(s, now) {
 			r.erring = append(r.erring, s.Name)
 		}
 	}
@@ -277,6 +277,16 @@ func (a *answers) unreadyServices() (all []string) {
 func hasManyErrors(s skepapi.RoutedService) bool {
 	r := s.Requests
 	return r != nil && r.Recent.ServerErrors >= 5 && 5*r.Recent.ServerErrors >= r.Recent.Count
+}
+
+// explainsErrors reports whether a site has had a problem or a maintenance in the time of its recent answers.
+func (a *answers) explainsErrors(s skepapi.RoutedService, now time.Time) bool {
+	return slices.ContainsFunc(a.timeline, func(h cluster.Happening) bool {
+		ofSite := h.Kind == cluster.HappenedProblem && h.ServiceID == s.ID ||
+			h.Kind == cluster.HappenedMaintenance && strings.HasPrefix(s.Name, h.Stack+"_")
+
+		return ofSite && (h.Ended.IsZero() || now.Sub(h.Ended) < skepapi.RecentRequests)
+	})
 }
 
 // siteItems returns an item for each service with addresses, under the first of them.
