@@ -232,11 +232,10 @@ func (p *Found) setService(v store.View, s *cluster.Service, usual time.Duration
 		p.Kind, p.Title = job.Kind, job.Title
 	}
 	if p.Is(health.Site) {
-		h := store.History(v, p.Stack)
-		p.Advice += precedingDeploy(v, h, p.Since)
-		if mayBeUndone(h) {
-			p.Delay = max(p.Delay, health.DefaultDelay) // the deploy is undone before that, and its message has the reason
-		}
+		p.Advice += precedingDeploy(v, store.History(v, p.Stack), p.Since)
+	}
+	if (p.Is(health.Site) || p.Is(health.Replicas)) && mayBeUndone(store.History(v, p.Stack)) {
+		p.Delay = max(p.Delay, health.DefaultDelay) // the deploy is undone before that, and its message has the reason
 	}
 	if p.Is(health.Replicas) || p.Is(health.Update) {
 		p.Check = slot.FailedCheck(v.TasksOf(s.ID))
