@@ -101,9 +101,9 @@ var incidents = []incident{
 		message: `^deploy: .*breaks off.*rolled back`, finding: time.Minute, served: true},
 	// A slow answer to the readiness check, two slow checks 30 seconds apart, and a problem that must last 100 seconds.
 	{name: "37-release-is-slow", swarm: services, app: &app{}, cause: steps(wasVisited, watched("slow")),
-		message: `^deploy: .*more than 5s.*rolled back`, finding: 2 * time.Minute, served: true},
+		message: `^deploy: .*(more than 5s|took five seconds or more).*rolled back`, finding: 2 * time.Minute, served: true},
 	{name: "38-release-keeps-crashing", swarm: services, app: &app{replicas: 2}, cause: watched("crash-later"),
-		message: `^deploy: .*keeps failing.*exit \(4\).*rolled back`, finding: time.Minute, served: true},
+		message: `^deploy: .*(keeps failing|has ended 3 times).*exit \(4\).*rolled back`, finding: time.Minute, served: true},
 	{name: "39-one-replica-answers-500", swarm: services, app: &app{replicas: 3}, cause: fault("error"),
 		message: `^site: .*only errors come from replica \d`, finding: 30 * time.Second},
 	{name: "40-orders-fail", swarm: services, app: &app{}, cause: ordersFail,
