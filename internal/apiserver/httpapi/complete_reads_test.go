@@ -3,7 +3,6 @@ package httpapi
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -289,7 +288,6 @@ func TestReadsAreCompleteOrRefused(t *testing.T) {
 			}
 			m.leads = m.cut && m.has >= m.needs && r.IntN(2) == 0
 			if r.IntN(8) == 0 {
-				m.start = errors.New("starting")
 				m.start = errs.Unavailablef("this manager is starting")
 			}
 			then := newReader(nil, &entries) // the leader at the last entry that m has

@@ -89,11 +89,16 @@ func (h *volumeHandlers) clusterVolumes(ctx context.Context) ([]volume.Volume, e
 	if err == nil {
 		return c.List(ctx)
 	}
-	// A manager, or a node that may turn out to be one, reports why the list is missing.
-	if m := h.swarm(ctx); m.ControlAvailable || m.LocalNodeState == swarm.LocalNodeStatePending {
+	if h.mayBeManager(ctx) {
 		return nil, err
 	}
 	return nil, nil
+}
+
+// mayBeManager reports whether this node is a manager or may turn out to be one, and so must not deny a cluster volume.
+func (h *volumeHandlers) mayBeManager(ctx context.Context) bool {
+	m := h.swarm(ctx)
+	return m.ControlAvailable || m.LocalNodeState == swarm.LocalNodeStatePending
 }
 
 // matchClusterVolume reports whether a cluster volume passes the filters of a list.
@@ -131,6 +136,8 @@ func (h *volumeHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 			if clusterVolume, clusterErr := c.Get(r.Context(), r.PathValue("name")); !errdefs.IsNotFound(clusterErr) {
 				v, err = clusterVolume, clusterErr
 			}
+		} else if h.mayBeManager(r.Context()) {
+			err = unavailable
 		}
 	}
 	if err != nil {
