@@ -325,6 +325,20 @@ func TestReadsAreCompleteOrRefused(t *testing.T) {
 	})
 }
 
+func TestAStartingManagerConfirmsNoRemovalOfAClusterVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var entries [][]byte
+		m := newReader(nil, &entries)
+		m.start = errs.Unavailablef("this manager is starting")
+
+		w := httptest.NewRecorder()
+		m.server().Handler().ServeHTTP(w, httptest.NewRequest("DELETE", "/volumes/shared?force=1", nil))
+		if w.Code != http.StatusServiceUnavailable {
+			t.Errorf("the answer is %d %s", w.Code, w.Body)
+		}
+	})
+}
+
 // fill creates several objects of each kind, and returns the newest.
 func fill(t *testing.T, m *reader) map[string]string {
 	t.Helper()

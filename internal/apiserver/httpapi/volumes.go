@@ -149,8 +149,12 @@ func (h *volumeHandlers) inspect(w http.ResponseWriter, r *http.Request) error {
 func (h *volumeHandlers) remove(w http.ResponseWriter, r *http.Request) error {
 	name, force := r.PathValue("name"), boolParam(r.URL.Query(), "force")
 	// A manager removes a cluster volume only if this host has no volume of that name.
-	if c, unavailable := h.control(); unavailable == nil && !apiBefore(r, clusterVolumesVersion) {
+	c, unavailable := h.control()
+	if !apiBefore(r, clusterVolumesVersion) && (unavailable == nil || h.mayBeManager(r.Context())) {
 		if _, err := h.volumes.Inspect(r.Context(), name); errdefs.IsNotFound(err) {
+			if unavailable != nil {
+				return unavailable
+			}
 			if err := c.Remove(r.Context(), name, force); !errdefs.IsNotFound(err) {
 				return noContent(w, err)
 			}
