@@ -281,9 +281,13 @@ func hasManyErrors(s skepapi.RoutedService) bool {
 
 // explainsErrors reports whether a site has had a problem or a maintenance in the time of its recent answers.
 func (a *answers) explainsErrors(s skepapi.RoutedService, now time.Time) bool {
+	var stack string
+	if at := slices.IndexFunc(a.services, func(x swarm.Service) bool { return x.ID == s.ID }); at >= 0 {
+		stack = a.services[at].Spec.Labels[cluster.LabelStack]
+	}
+
 	return slices.ContainsFunc(a.timeline, func(h cluster.Happening) bool {
-		ofSite := h.Kind == cluster.HappenedProblem && h.ServiceID == s.ID ||
-			h.Kind == cluster.HappenedMaintenance && strings.HasPrefix(s.Name, h.Stack+"_")
+		ofSite := h.Kind == cluster.HappenedProblem && h.ServiceID == s.ID || h.Kind == cluster.HappenedMaintenance && h.Stack == stack
 
 		return ofSite && (h.Ended.IsZero() || now.Sub(h.Ended) < skepapi.RecentRequests)
 	})
