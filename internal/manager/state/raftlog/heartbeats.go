@@ -27,8 +27,8 @@ func (p *pacer) beat() time.Duration {
 		return l.cfg.Tick
 	}
 	p.pending.Store(true)
-	go func() { // ends with the leadership, unless Raft shuts down before it has taken the request
-		_ = l.raft.VerifyLeader().Error() // Raft reports the loss of the leadership itself
+	go func() { // ends with the leadership at the latest
+		_ = l.wait(l.raft.VerifyLeader()) // Raft reports the loss of the leadership itself
 		p.pending.Store(false)
 	}()
 	return l.cfg.Tick / 5

@@ -3,6 +3,7 @@ package raftlog
 import (
 	"context"
 	"errors"
+	"reflect"
 	"sync"
 	"time"
 
@@ -217,22 +218,15 @@ func (l *Log) answer(group []*proposal, f raft.ApplyFuture) {
 	}
 }
 
-// wait returns the result of a Raft future. Raft does not answer futures that are pending when it
-// shuts down; they have failed.
+// wait returns the result of a Raft future.
 func (l *Log) wait(f raft.Future) error {
-	done := make(chan error, 1)
-	go func() { done <- f.Error() }()
-	select {
-	case err := <-done:
-		return translate(err)
-	case <-l.down:
+	// Raft never answers the futures that are in its queues when it shuts down. Each has a field that ends the wait
+	// then, but Raft sets it only for its own, and the type is not exported.
+	if down := reflect.Indirect(reflect.ValueOf(f)).FieldByName("ShutdownCh"); down.IsValid() {
+		down.Set(reflect.ValueOf(l.down))
 	}
-	select {
-	case err := <-done:
-		return translate(err)
-	default:
-		return translate(raft.ErrRaftShutdown)
-	}
+
+	return translate(f.Error())
 }
 
 // translate converts errors of Raft.

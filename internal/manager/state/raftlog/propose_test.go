@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,4 +65,18 @@ func TestClosedQueueRefusesProposals(t *testing.T) {
 	if q.add(&proposal{}) {
 		t.Error("a closed queue accepted a proposal")
 	}
+}
+
+func TestARequestThatRaftNeverTakesLeavesNoGoroutine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &network{hosts: map[string]*host{}}
+		m := n.manager(t, "m1", t.TempDir(), nil)
+		m.end()
+
+		for range 20 { // Raft refuses about half of them, and queues the others
+			if err := m.wait(m.raft.VerifyLeader()); !errors.Is(err, ErrLost) {
+				t.Fatalf("got %v, want ErrLost", err)
+			}
+		}
+	})
 }
