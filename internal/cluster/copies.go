@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/mount"
@@ -49,7 +50,7 @@ func CopyVolume(stack, key string) string { return stack + "_" + key + copySuffi
 // KeyOfCopy is the inverse of CopyVolume.
 func KeyOfCopy(stack, volume string) (key string, ok bool) {
 	key = strings.TrimSuffix(strings.TrimPrefix(volume, stack+"_"), copySuffix)
-	return key, validKey.MatchString(key) && CopyVolume(stack, key) == volume
+	return key, validKey().MatchString(key) && CopyVolume(stack, key) == volume
 }
 
 // CopyLabel returns the container label for the copy at a target.
@@ -71,7 +72,9 @@ func DefaultCopy(stack, service, target string) string {
 }
 
 // validKey has no underscore, so that a key cannot name a volume of a stack with a longer name.
-var validKey = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9.-]{0,99}$`)
+var validKey = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9.-]{0,99}$`)
+})
 
 // CopyKey returns the key of the copy for a mount of a service with container labels, or "" if the mount has none.
 func CopyKey(service string, labels map[string]string, m mount.Mount) string {
@@ -81,7 +84,7 @@ func CopyKey(service string, labels map[string]string, m mount.Mount) string {
 		return ""
 	}
 	switch key := labels[CopyLabel(m.Target)]; {
-	case validKey.MatchString(key):
+	case validKey().MatchString(key):
 		return key
 	case key == NoCopy || m.ReadOnly:
 		return ""

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/skep-dev/skep/internal/errs"
@@ -68,7 +69,10 @@ const FirstDynamicPort, LastDynamicPort = 30000, 32767
 var (
 	sealedName   = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,39}$`)
 	revisionName = regexp.MustCompile(`^(.+)\.revision\.[0-9]+$`)
-	registryHost = regexp.MustCompile(`^([a-z0-9.-]{1,253}|\[[0-9a-f:]{2,39}\])(:[0-9]{1,5})?$`)
+	// registryHost is compiled when it is needed, since its long repeat would slow the start of every command.
+	registryHost = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^([a-z0-9.-]{1,253}|\[[0-9a-f:]{2,39}\])(:[0-9]{1,5})?$`)
+	})
 )
 
 // Validate returns an error if a stack cannot have the seal.
@@ -112,7 +116,7 @@ func (s *Seal) Validate(stack string) error {
 		}
 	}
 	for _, r := range s.Registries {
-		if !registryHost.MatchString(r) {
+		if !registryHost().MatchString(r) {
 			return errs.Invalidf("invalid registry %.255q: write HOST or HOST:PORT", r)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"path"
 	"regexp"
 	"strings"
+	"sync"
 	"unicode"
 )
 
@@ -12,14 +13,19 @@ const (
 	maxDigits    = 9 // of a part of a path that is no token
 )
 
+// Two of these are compiled when they are needed, since that would slow the start of every command.
 var (
 	// word matches what people write: words, also in camel case or with a version at their end, abbreviations and numbers.
-	word = regexp.MustCompile(`^(\p{Lu}?[\p{Ll}\p{Lo}]{1,15}(\p{Lu}\p{Ll}{2,15}){0,4}\d{0,2}|\p{Lu}{1,5}\d?|\d+)$`)
+	word = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(\p{Lu}?[\p{Ll}\p{Lo}]{1,15}(\p{Lu}\p{Ll}{2,15}){0,4}\d{0,2}|\p{Lu}{1,5}\d?|\d+)$`)
+	})
 	// unspeakable matches letters that were chosen at random.
 	unspeakable = regexp.MustCompile(`(?i)[b-df-hj-np-tv-xz]{6}`)
 	// beforeToken matches the parts of a path after which even a word or a short number may be a secret.
-	beforeToken = regexp.MustCompile(`(?i)token|secret|reset|invit|confirm|verif|activat|unsubscribe|magic|webhook|^(otp|code|key|share|hook|join)s?$`)
-	fileType    = regexp.MustCompile(`^\.(html?|css|m?js|json|xml|txt|csv|pdf|zip|png|jpe?g|gif|svg|webp|mp[34]|ics|php)$`)
+	beforeToken = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)token|secret|reset|invit|confirm|verif|activat|unsubscribe|magic|webhook|^(otp|code|key|share|hook|join)s?$`)
+	})
+	fileType = regexp.MustCompile(`^\.(html?|css|m?js|json|xml|txt|csv|pdf|zip|png|jpe?g|gif|svg|webp|mp[34]|ics|php)$`)
 )
 
 // Path returns the decoded path of a URL with * in place of each part that could be a token or a person's address. It
@@ -33,7 +39,7 @@ func Path(p string) string {
 	for i, part := range parts {
 		if part != "" && (secret || !plain(part)) {
 			parts[i] = masked(part)
-		} else if beforeToken.MatchString(part) {
+		} else if beforeToken().MatchString(part) {
 			secret = true
 		}
 	}
@@ -58,7 +64,7 @@ func Pattern(maskedPath string) string {
 // plain reports whether a part of a path has only words and a short number.
 func plain(part string) bool {
 	for w := range strings.FieldsFuncSeq(part, separatesWords) {
-		if !word.MatchString(w) || unspeakable.MatchString(w) {
+		if !word().MatchString(w) || unspeakable.MatchString(w) {
 			return false
 		}
 	}
