@@ -168,5 +168,15 @@ func (l *revisionLine) Changes() string {
 	return sanitize.Line(strings.TrimSpace(text))
 }
 
+// maxBuildResult is how many bytes the table shows of the error of a build, which may quote a script and its output.
+const maxBuildResult = 160
+
 // Result returns why the revision has failed or waits, or what its checks have found.
-func (l *revisionLine) Result() string { return sanitize.Line(revision.Result(l.h, l.record)) }
+func (l *revisionLine) Result() string {
+	text := sanitize.Line(revision.Result(l.h, l.record))
+	if !l.record.FailedWith(cluster.FailedBuild) || len(text) <= maxBuildResult {
+		return text
+	}
+
+	return fmt.Sprintf("%s See 'skep stack history --log %s %s'", sanitize.Shorten(text, maxBuildResult), l.record.Stack, l.Commit())
+}
