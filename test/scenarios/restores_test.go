@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/test/hosts/fixtures/await"
 	"github.com/skep-dev/skep/test/hosts/fixtures/backups"
@@ -119,5 +120,38 @@ func TestARestoreThatWouldNotReachItsServiceIsRefused(t *testing.T) {
 		f.Do("m1", "service update -q --mount-add src=other,dst=/d db")
 		f.Refused(1, "db does not mount the volume data, but other", "m1", "backup restore db")
 		f.Do("m1", "backup restore "+backups.Of(f, "m1", "db")[0].ID)
+	})
+}
+
+func TestASlowBackupSaysThatItRuns(t *testing.T) {
+	inWiki(t, func(t *testing.T, w wiki) {
+		if r := w.Try("m1", "backup run wiki"); r.Exit != 0 || strings.Contains(r.Err, "still") {
+			t.Errorf("a quick backup: %+v", r)
+		}
+
+		w.Do("m1", "service update -q wiki --backup-command", "sh -c 'sleep 60; cat /d/rows'")
+		if r := w.Try("m1", "backup run wiki"); r.Exit != 0 || !strings.Contains(r.Err, "wiki: still running") {
+			t.Errorf("a slow backup: %+v", r)
+		}
+	})
+}
+
+func TestTheRemovalOfANodeNamesTheVolumesThatWereSetAside(t *testing.T) {
+	inWiki(t, func(t *testing.T, w wiki) {
+		node := w.Running("m1", "wiki", 1)[0].Node
+		w.Do("m1", "backup restore wiki")
+		aside := w.Do(node, "volume ls -q --filter name=^uploads"+cluster.AsideMark)
+		w.Prints("m1", "volume ls --nodes", aside)
+
+		move := "volume move " + aside + " "
+		w.Refused(1, "skep "+move+"NODE", "m1", "node rm "+node)
+
+		other := "w1"
+		if node == other {
+			other = "w2"
+		}
+		w.Do("m1", move+other)
+		w.OutputIs(aside, other, "volume ls -q --filter name=^"+aside)
+		w.Says("skep "+move+"NODE", other, "swarm leave")
 	})
 }

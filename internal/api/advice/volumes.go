@@ -14,13 +14,16 @@ import (
 
 // KeptHeading returns the sentence that introduces the lines of KeptOn.
 func KeptHeading(node string) string {
-	return "Node " + node + " has data that services keep. It stays on that disk, and these services cannot run without it."
+	return "Node " + node + " has data, which stays on its disk. A service cannot run without a volume that it keeps there."
 }
 
 // KeptOn describes the kept volumes of a node that is about to leave the swarm, each with its services, its last backup
-// and the command that brings its data to another node.
+// and the command that brings its data to another node. It also names the volumes that were set aside there.
 func KeptOn(all []skepapi.NodeVolume, nodeID string, down bool) (lines []string) {
 	for _, v := range all {
+		if v.NodeID == nodeID && !v.Empty {
+			lines = append(lines, SetAside(v.Name)...)
+		}
 		if v.NodeID != nodeID || !v.Kept {
 			continue
 		}
@@ -41,6 +44,17 @@ func KeptOn(all []skepapi.NodeVolume, nodeID string, down bool) (lines []string)
 		lines = append(lines, text+remedy)
 	}
 	return lines
+}
+
+// SetAside returns a line about a volume that a restore, a copy or a recovery has set aside, and none for other volumes.
+func SetAside(name string) []string {
+	_, _, removed := cluster.ParseRemoved(name)
+	if removed || cluster.FormerName(name) == name {
+		return nil
+	}
+
+	return []string{"Volume " + name + " was set aside, and may have writes that no other volume or backup has. " +
+		"To keep it, move it first: skep volume move " + name + " NODE"}
 }
 
 // SharingQuestion returns what to ask a user before several replicas of a spec write to a kept volume. It returns "" if

@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -97,6 +98,9 @@ func subject(b cluster.Backup) string {
 	return b.Service
 }
 
+// quietTime is how long a run may take before the command says that it is still waiting.
+const quietTime = 10 * time.Second
+
 // startRuns posts a request for backups, checks or prunes to path. Unless detach is set, it waits for these runs and
 // prints their results.
 func startRuns(ctx context.Context, docker command.Cli, path string, detach bool) error {
@@ -107,7 +111,7 @@ func startRuns(ctx context.Context, docker command.Cli, path string, detach bool
 		fmt.Fprintln(docker.Out(), "Nothing to back up: the service has only uploaded files, and has not written to them.")
 	}
 	var failed error
-	shownErrs := map[string]string{}
+	began, shown := time.Now(), map[string]string{}
 	err := transferwait.Poll(ctx, func() (bool, error) {
 		all, err := getBackups(ctx, docker)
 		if err != nil {
@@ -124,9 +128,11 @@ func startRuns(ctx context.Context, docker command.Cli, path string, detach bool
 			case b.State == cluster.BackupDone:
 				fmt.Fprintln(docker.Out(), sanitize.Text(subject(b)+": "+summary(b)))
 				failed = errors.Join(failed, reportGaps(docker.Err(), b))
-			case b.Err != shownErrs[b.ID] && b.Err != "":
-				fmt.Fprintln(docker.Err(), sanitize.Text(subject(b)+": "+b.Err))
-				shownErrs[b.ID] = b.Err
+			case b.Err != "" || time.Since(began) > quietTime:
+				if text := cmp.Or(b.Err, "still "+string(b.State)); text != shown[b.ID] {
+					fmt.Fprintln(docker.Err(), sanitize.Text(subject(b)+": "+text))
+					shown[b.ID] = text
+				}
 			}
 			return b.Over()
 		})
