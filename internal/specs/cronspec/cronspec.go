@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"strings"
 	"time"
+	_ "time/tzdata" // for hosts and clients that lack a time zone of a schedule or a window
 
 	"github.com/netresearch/go-cron"
 

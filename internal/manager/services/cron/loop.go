@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"time"
-	_ "time/tzdata" // for hosts without time zones
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
