@@ -8,7 +8,8 @@ table() {
 	cat <<'END'
 fuzzers               -                       fuzzers
 deploys               -                       deploys
-life                  -                       life
+life-1                -                       life 1 500
+life-2                -                       life 501 1000
 frequent-backups      -                       frequent_backups
 mounts                -                       mounts
 racing-units          -                       racing_units
@@ -131,8 +132,12 @@ projects() {
 
 deploys() { SKEP_SEEDS=1000 gotest -count=1 -timeout $limit -run '^TestAnyMixOfDeploys' ./test/scenarios; }
 
-# A process grows with its lives, so each plays 50.
-life() { for seed in $(seq 1 50 1000); do SKEP_SEED=$seed SKEP_SEEDS=50 gotest -count=1 -timeout $limit -run '^TestTheLifeOfAStack$' ./test/scenarios; done; }
+# life FIRST LAST plays the lives with these seeds. A process grows with its lives, so each plays 50.
+life() {
+	for seed in $(seq "$1" 50 "$2"); do
+		SKEP_SEED=$seed SKEP_SEEDS=50 gotest -count=1 -timeout $limit -run '^TestTheLifeOfAStack$' ./test/scenarios
+	done
+}
 
 mounts() { SKEP_SEEDS=200 gotest -count=1 -timeout $limit -run '^TestNoMountOfAComposeProject' ./test/scenarios; }
 
