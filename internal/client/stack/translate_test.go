@@ -23,6 +23,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // project is a folder with a Compose project, which is the working directory, and a swarm of the nodes a, b and c.
@@ -59,6 +60,9 @@ func (p *project) write(files ...string) {
 		}
 	}
 	if _, err := os.Stat(".gitignore"); err == nil {
+		if _, err := exec.LookPath("git"); err != nil {
+			testenv.Missing(p.T, "%v", err)
+		}
 		if out, err := exec.Command("sh", "-c", "git init -q && git add .").CombinedOutput(); err != nil {
 			p.Fatal(err, string(out))
 		}

@@ -18,11 +18,17 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/git"
+	"github.com/skep-dev/skep/internal/testenv"
 )
 
 // serve runs a script in the new repository app, commits, and serves it and its siblings with git's own server.
 func serve(t *testing.T, script string) (remote git.Remote, commit string) {
 	t.Helper()
+	program, err := exec.LookPath("git")
+	if err != nil {
+		testenv.Missing(t, "%v", err)
+	}
+
 	dir := t.TempDir()
 	cmd := exec.Command("sh", "-ec", `
 		git config --global user.name team; git config --global user.email team@example.com; git config --global protocol.file.allow always
@@ -34,7 +40,6 @@ func serve(t *testing.T, script string) (remote git.Remote, commit string) {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatal(err, string(out))
 	}
-	program, _ := exec.LookPath("git")
 	backend := &cgi.Handler{Path: program, Args: []string{"http-backend"}, Env: []string{"GIT_PROJECT_ROOT=" + dir, "GIT_HTTP_EXPORT_ALL=1"}}
 	backend.Stderr = io.Discard
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

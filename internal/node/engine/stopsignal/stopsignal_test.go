@@ -37,7 +37,11 @@ type session struct {
 
 // start runs a command, and waits for its workers.
 func start(t *testing.T, workers int, words ...string) session {
-	for _, program := range []string{"dash", words[0]} {
+	programs := []string{"dash", words[0]}
+	if slices.Contains(words, "npm start") {
+		programs = append(programs, "npm")
+	}
+	for _, program := range programs {
 		if _, err := exec.LookPath(program); err != nil {
 			testenv.Missing(t, "%v", err)
 		}
