@@ -36,7 +36,7 @@ const (
 	checkLimit = 12 * time.Hour
 	// measureTime is how long a new leader measures the use of memory before it begins a check by itself.
 	measureTime = 10 * time.Minute
-	// firstMeasureSeconds is how long a check waits until the memory of any node is known.
+	// firstMeasureSeconds is how long a check waits until the memory of all nodes is known.
 	firstMeasureSeconds = 60
 	// keptMemory is the share of a node's memory that a check leaves free.
 	keptMemory = 0.1
@@ -142,7 +142,7 @@ func (l *Loop) beginCheck(ctx context.Context, stack string) {
 	var err error
 	for range firstMeasureSeconds { // a user may ask right after the start of the leader
 		usage, err = l.API.Control.Usage.Get(ctx, skepapi.UsageQuery{})
-		if err != nil || len(spareMemory(l.Store.View(), usage)) > 0 || !reconcile.Sleep(ctx, time.Second) {
+		if err != nil || allMeasured(l.Store.View(), usage) || !reconcile.Sleep(ctx, time.Second) {
 			break
 		}
 	}
@@ -219,6 +219,17 @@ func spareMemory(v store.View, usage skepapi.Usage) map[string]int64 {
 	}
 
 	return spare
+}
+
+// allMeasured reports whether spareMemory has each node that could run a check.
+func allMeasured(v store.View, usage skepapi.Usage) bool {
+	spare := spareMemory(v, usage)
+
+	return !slices.ContainsFunc(v.Nodes(), func(n *cluster.Node) bool {
+		_, measured := spare[n.ID]
+		usable := !n.Down() && !n.Draining() && !n.Paused()
+		return usable && !measured
+	})
 }
 
 // endCheck reports whether the check in the temporary stack of a ledger is over, and then writes its result.
