@@ -152,6 +152,9 @@ func TestTheRemovalOfANodeNamesTheVolumesThatWereSetAside(t *testing.T) {
 		}
 		w.Do("m1", move+other)
 		w.OutputIs(aside, other, "volume ls -q --filter name=^"+aside)
-		w.Says("skep "+move+"NODE", other, "swarm leave")
+		w.Says("on a manager: skep "+move+"NODE", other, "swarm leave")
+
+		w.Prints("m1", "node ls --filter name="+other, "Down")
+		w.Says("bring the node back, and move it: skep "+move+"NODE", "m1", "node rm "+other)
 	})
 }

@@ -20,9 +20,14 @@ func KeptHeading(node string) string {
 // KeptOn describes the kept volumes of a node that is about to leave the swarm, each with its services, its last backup
 // and the command that brings its data to another node. It also names the volumes that were set aside there.
 func KeptOn(all []skepapi.NodeVolume, nodeID string, down bool) (lines []string) {
+	move := "move it first"
+	if down {
+		move = "bring the node back, and move it"
+	}
+
 	for _, v := range all {
 		if v.NodeID == nodeID && !v.Empty {
-			lines = append(lines, SetAside(v.Name)...)
+			lines = append(lines, SetAside(v.Name, move)...)
 		}
 		if v.NodeID != nodeID || !v.Kept {
 			continue
@@ -47,14 +52,15 @@ func KeptOn(all []skepapi.NodeVolume, nodeID string, down bool) (lines []string)
 }
 
 // SetAside returns a line about a volume that a restore, a copy or a recovery has set aside, and none for other volumes.
-func SetAside(name string) []string {
+// move is the advice that precedes the command.
+func SetAside(name, move string) []string {
 	_, _, removed := cluster.ParseRemoved(name)
 	if removed || cluster.FormerName(name) == name {
 		return nil
 	}
 
 	return []string{"Volume " + name + " was set aside, and may have writes that no other volume or backup has. " +
-		"To keep it, move it first: skep volume move " + name + " NODE"}
+		"To keep it, " + move + ": skep volume move " + name + " NODE"}
 }
 
 // SharingQuestion returns what to ask a user before several replicas of a spec write to a kept volume. It returns "" if

@@ -95,7 +95,7 @@ func keptHere(ctx context.Context, docker command.Cli) []string {
 	}
 	var lines []string
 	for _, v := range local.Items {
-		lines = append(lines, advice.SetAside(v.Name)...)
+		lines = append(lines, advice.SetAside(v.Name, "move it first on a manager")...)
 		if v.Status[cluster.StatusKept] == true && !strings.Contains(v.Name, cluster.AsideMark) {
 			lines = append(lines, "Volume "+v.Name+": if a manager still lists it on this node, move it first there: skep volume move "+v.Name+" NODE")
 		}
