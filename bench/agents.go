@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/pki"
 	"github.com/skep-dev/skep/internal/swarm/clusterport"
@@ -54,11 +55,11 @@ func joinFakeNodes(ctx context.Context, addr, token string, n int) (*fakeNodes, 
 	run, end := context.WithCancel(context.Background())
 	c := &fakeNodes{nodes: make([]*fakeNode, n), end: end}
 	var mu sync.Mutex
-	g, ctx := errgroup.WithContext(ctx)
+	g, joining := errgroup.WithContext(ctx)
 	g.SetLimit(16)
 	for i := range n {
 		g.Go(func() error {
-			node, err := joinFake(ctx, addr, token, i)
+			node, err := joinFake(joining, addr, token, i)
 			if err != nil {
 				return fmt.Errorf("node %d: %w", i, err)
 			}
@@ -71,7 +72,7 @@ func joinFakeNodes(ctx context.Context, addr, token string, n int) (*fakeNodes, 
 	}
 	err := g.Wait()
 	if err == nil {
-		err = await(context.WithoutCancel(ctx), "all sessions", 20*time.Millisecond, func() (bool, error) { return c.connected() == n, nil })
+		err = await(ctx, "all sessions", 20*time.Millisecond, func() (bool, error) { return c.connected() == n, nil })
 	}
 	if err != nil {
 		lost, why := c.lost()
@@ -207,7 +208,7 @@ func fakeHello(i int, root *pki.Root) dispatch.Hello {
 		{"Network", "overlay"}, {"Volume", "local"}} {
 		d.Engine.Plugins = append(d.Engine.Plugins, swarm.PluginDescription{Type: p[0], Name: p[1]})
 	}
-	return dispatch.Hello{Description: d, Addr: at, DataAddr: at}
+	return dispatch.Hello{Description: d, Addr: at, DataAddr: at, SupportedFormat: store.Format}
 }
 
 // Assign starts and stops tasks according to their desired states.

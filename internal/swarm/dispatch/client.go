@@ -47,7 +47,7 @@ const (
 	minRetry      = 100 * time.Millisecond
 	maxRetry      = 3 * time.Second
 	answerTimeout = 3 * time.Second  // for the answer to a heartbeat
-	checkTimeout  = time.Second      // for that answer if the manager looks incompleteed to be down
+	checkTimeout  = time.Second      // for that answer if the manager is suspected to be down
 	sessionOpen   = 8 * time.Second  // for the first message of a session
 	failedFor     = 10 * time.Second // how long a manager is tried last after a failure
 	// statusInterval limits how often a node sends statuses after a burst of statusBurst. Managers
