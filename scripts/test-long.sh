@@ -151,9 +151,10 @@ many_files() { SKEP_LONG=1 gotest -count=1 -timeout 30m -run '^TestAMillionFiles
 
 # fuzzers runs each fuzzer for $FUZZTIME. Go saves an input that fails in the package's testdata.
 fuzzers() {
-	local file name code=0
+	local file name tags code=0
 	while IFS=: read -r file name; do
-		go test -vet=off -run '^$' -fuzz "^$name\$" -fuzztime "${FUZZTIME:-30s}" "${file%/*}" | grep -v '^fuzz: ' || code=1
+		tags=grpcnotrace$(sed -n 's|^//go:build root$|,root|p' "$file") # without its tag, Go finds no fuzzer and succeeds
+		go test -tags "$tags" -vet=off -run '^$' -fuzz "^$name\$" -fuzztime "${FUZZTIME:-30s}" "${file%/*}" | grep -v '^fuzz: ' || code=1
 	done < <(grep -roP --include='*_test.go' '^func \KFuzz\w+' ./cmd ./internal ./test)
 	return $code
 }
