@@ -47,6 +47,10 @@ func (l *life) recoverServer() {
 // restoreToTime restores all data of the stack as it was before the last write.
 func (l *life) restoreToTime() {
 	time.Sleep(6 * time.Minute)
+	if strings.Contains(l.Do("m1", "backup ls shop_db"), "a new volume shop_"+l.live.volume+" has replaced") {
+		l.must("backup accept shop_db") // a restore skips the backups of a new volume until then
+	}
+
 	then := time.Now().UTC().Format(time.RFC3339)
 	time.Sleep(2 * time.Second)
 	l.checkWrites()

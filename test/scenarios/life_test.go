@@ -25,7 +25,7 @@ const stepsPerLife = 3
 // TestTheLifeOfAStack takes a stack through random steps and faults, and checks every rule after each step. To extend it,
 // add to lifeSteps, lifeFaults or lifeRules.
 func TestTheLifeOfAStack(t *testing.T) {
-	for _, seed := range testenv.Seeds(t, 8, 442) {
+	for _, seed := range testenv.Seeds(t, 8, 442, 933) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			names := []string{"m1 w1", "m1"}[seed%2]
 			if seed%16 == 6 { // three managers take longer to simulate

@@ -119,7 +119,11 @@ func TestARestoreThatWouldNotReachItsServiceIsRefused(t *testing.T) {
 		f.Do("m1", "backup run db")
 		f.Do("m1", "service update -q --mount-add src=other,dst=/d db")
 		f.Refused(1, "db does not mount the volume data, but other", "m1", "backup restore db")
-		f.Do("m1", "backup restore "+backups.Of(f, "m1", "db")[0].ID)
+		first := backups.Of(f, "m1", "db")[0].ID
+
+		f.Refused(1, "a new volume other has replaced", "m1", "backup run db")
+		f.Refused(1, "Newer backups look incomplete, and were skipped: see 'skep backup ls db'", "m1", "backup restore db")
+		f.Do("m1", "backup restore "+first)
 	})
 }
 

@@ -96,6 +96,18 @@ func CheckUsers(all []skepapi.NodeVolume, service string, restored []cluster.Tra
 	return warnings, nil
 }
 
+// NoteSkipped adds to the refusal of a chosen backup that newer ones were skipped, if they were. refusal may be nil.
+func NoteSkipped(refusal error, all []cluster.Backup, chosen cluster.Backup) error {
+	skipped := func(b cluster.Backup) bool {
+		return b.Owner == chosen.Owner && b.Shrunk && b.Started.After(chosen.Started)
+	}
+	if refusal == nil || !slices.ContainsFunc(all, skipped) {
+		return refusal
+	}
+
+	return fmt.Errorf("%w. Newer backups look incomplete, and were skipped: see 'skep backup ls %s'", refusal, chosen.Owner)
+}
+
 // mountsAny reports whether a service has one of the volumes that a backup has copied.
 func mountsAny(volumes []skepapi.NodeVolume, service string, b cluster.Backup) bool {
 	return slices.ContainsFunc(volumes, func(v skepapi.NodeVolume) bool {

@@ -81,7 +81,7 @@ func (a *API) planServiceRestore(ctx context.Context, r serviceRestoreReq) (skep
 			continue
 		}
 		warnings, notMountedErr := restore.CheckUsers(volumes, cmp.Or(b.Owner, b.Service), t.Volumes)
-		notMountedErr = cmp.Or(notMountedErr, checkCopies(v, v.ServiceByName(b.Owner), t))
+		notMountedErr = restore.NoteSkipped(cmp.Or(notMountedErr, checkCopies(v, v.ServiceByName(b.Owner), t)), backups, b)
 		// A user who names the id of a backup gets it restored, even if the service does not mount its volumes.
 		namesID := r.Service != b.Owner && r.Service != b.Service && strings.HasPrefix(b.ID, r.Service)
 		if plan.Warnings = append(plan.Warnings, warnings...); !namesID {
