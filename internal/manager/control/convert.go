@@ -159,8 +159,8 @@ func desiredAPI(t *cluster.Task) swarm.TaskState {
 	return max(t.Desired, cluster.StateReady).API() // Docker's clients do not know slot.Standby
 }
 
-// bareTaskAPI returns a task without its spec and networks, which it shares with other tasks.
-func bareTaskAPI(v store.View, t *cluster.Task) swarm.Task {
+// bareTaskAPI returns a task without its spec and networks, which it shares with other tasks. masks is the result of masksOf.
+func bareTaskAPI(v store.View, t *cluster.Task, masks string) swarm.Task {
 	t = t.Seen()
 	out := swarm.Task{
 		ID:          t.ID,
@@ -177,7 +177,7 @@ func bareTaskAPI(v store.View, t *cluster.Task) swarm.Task {
 	if t.Unchecked && t.Status.State == cluster.StateRunning {
 		out.Status.State, out.Status.Message = swarm.TaskStateStarting, statustext.AwaitsCheck
 	}
-	if masks := masksOf(v, t); masks != "" {
+	if masks != "" {
 		out.Labels[labels.StackReferences] = masks
 	}
 	if t.Iteration > 0 {
@@ -212,7 +212,7 @@ func taskSpec(v store.View, t *cluster.Task) swarm.TaskSpec {
 }
 
 func taskAPI(v store.View, t *cluster.Task) swarm.Task {
-	out := bareTaskAPI(v, t)
+	out := bareTaskAPI(v, t, masksOf(v, t))
 	out.Spec = taskSpec(v, t)
 	if t.Attach != nil {
 		out.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: t.Attach.ContainerID}

@@ -31,7 +31,7 @@ func (a *Tasks) listJSON(_ context.Context, r listReq) (json.RawMessage, error) 
 	if err != nil {
 		return nil, err
 	}
-	l := taskLister{v: v, conflicts: findTakenPorts(v), specs: map[specKey]jsontext.Value{}, networks: map[string]jsontext.Value{}}
+	l := taskLister{v: v, conflicts: findTakenPorts(v), specs: map[specKey]sharedSpec{}, networks: map[string]jsontext.Value{}}
 	var out bytes.Buffer
 	enc := jsontext.NewEncoder(&out, apiJSON)
 	if err := enc.WriteToken(jsontext.BeginArray); err != nil {
@@ -69,23 +69,33 @@ type specKey struct {
 	version uint64
 }
 
+// sharedSpec is what all tasks of one version of a spec show.
+type sharedSpec struct {
+	encoded jsontext.Value
+	masks   string
+}
+
 // taskLister has the encoded parts that the tasks of a list share.
 type taskLister struct {
 	v         store.View
 	conflicts takenPorts
-	specs     map[specKey]jsontext.Value
+	specs     map[specKey]sharedSpec
 	networks  map[string]jsontext.Value // by id
 }
 
 // entry returns what showTask returns, for the list.
 func (l *taskLister) entry(t *cluster.Task) (e taskEntry, err error) {
 	key := specKey{t.ServiceID, t.SpecVersion}
-	if l.specs[key] == nil {
-		if l.specs[key], err = jsonv2.Marshal(taskSpec(l.v, t), apiJSON); err != nil {
+	spec, known := l.specs[key]
+	if !known {
+		if spec.encoded, err = jsonv2.Marshal(taskSpec(l.v, t), apiJSON); err != nil {
 			return e, err
 		}
+		spec.masks = masksOf(l.v, t)
+		l.specs[key] = spec
 	}
-	e = taskEntry{Task: bareTaskAPI(l.v, t), Spec: l.specs[key]}
+
+	e = taskEntry{Task: bareTaskAPI(l.v, t, spec.masks), Spec: spec.encoded}
 	e.Status.Err = l.conflicts.taskErr(l.v, t)
 	for _, at := range t.Networks {
 		n := l.v.Network(at.NetworkID)
