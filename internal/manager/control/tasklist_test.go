@@ -15,6 +15,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
 // fill sets every field of v, recursively, to a non-zero value.
@@ -114,6 +115,9 @@ func someTasks(t testing.TB, s *swarmOf, services, each int) {
 	}
 	for i := range services {
 		spec := webSpec(fmt.Sprint("service", i))
+		if i%2 == 1 {
+			spec.Labels = map[string]string{labels.StackReferences: fmt.Sprint("masks", i)}
+		}
 		id := fmt.Sprint("s", i)
 		s.propose(t, store.Services.Create(&cluster.Service{ID: id, Spec: &spec}))
 		svc := s.store.View().Service(id)
