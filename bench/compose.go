@@ -172,13 +172,16 @@ func (s *side) deployCost(ctx context.Context, project string) (cost deployCost,
 		if err := cmd.Start(); err != nil {
 			return err
 		}
+		ended := make(chan error, 1)
+		go func() { ended <- cmd.Wait() }()
+
 		err := await(ctx, "the deploy", 10*time.Millisecond, func() (bool, error) {
-			client, ended := anonymousMemory(fmt.Sprint("/proc/", cmd.Process.Pid)) // fails once the process has ended
+			client, _ := anonymousMemory(fmt.Sprint("/proc/", cmd.Process.Pid)) // may fail while the process starts or ends
 			daemon, err := h.daemonMemory()
 			cost.client, cost.daemon = max(cost.client, client), max(cost.daemon, daemon)
-			return ended != nil, err
+			return len(ended) > 0, err
 		})
-		return errors.Join(err, cmd.Wait())
+		return errors.Join(err, <-ended)
 	})
 	cost.sent = float64(sent.Load())
 	return cost, err
