@@ -62,7 +62,7 @@ type ClientRights struct {
 	// and only an admin's update clears it.
 	Confined bool `json:",omitempty"`
 	// Previews is true for single stacks that count only while they are sealed: the preview in which an author has
-	// written an object, and the previews in the rights that 1.3 has stored.
+	// written an object, and those of a socket.
 	Previews map[string]bool `json:",omitempty"`
 }
 

@@ -44,7 +44,7 @@ type Cluster struct {
 	DataKeys []DataKey `json:",omitempty"`
 	// Format is the format of the replicated state; see store.Format. Zero means the first format.
 	Format uint32 `json:",omitempty"`
-	// Converted is the last format whose late migrations are done; see package migrations.
+	// Converted is the last format whose migration in rounds has ended; see package migrations.
 	Converted uint32 `json:",omitempty"`
 	// Remote says how managers serve the API on the network.
 	Remote RemoteAPI `json:",omitzero"`

@@ -49,7 +49,7 @@ type GatewaySettings struct {
 	DashboardPublic bool `json:",omitempty"`
 }
 
-// GatewayFormat is the highest format of 1.3, whose managers refuse settings with a lower one than they have.
+// GatewayFormat is the format of the settings. A manager of 1.4 takes settings without one for those of 1.0.0.
 const GatewayFormat = 3
 
 // DashboardAddr returns the host of the dashboard's URL at the gateway, with the port unless that is 443.

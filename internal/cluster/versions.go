@@ -6,8 +6,8 @@ package cluster
 // A node of an earlier release keeps its session and its containers, but gets no work. Managers of an earlier release
 // are upgraded all at once, and package migrations then converts their state.
 const (
-	CurrentRelease, CurrentFormat   = "1.4", 17
-	PreviousRelease, PreviousFormat = "1.3", 16
+	CurrentRelease, CurrentFormat   = "1.5", 18
+	PreviousRelease, PreviousFormat = "1.4", 17
 )
 
 // TooOld reports whether the node last connected with a release before PreviousRelease.

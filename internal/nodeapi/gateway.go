@@ -22,9 +22,6 @@ type Route struct {
 	Created time.Time
 	// Compiled is an encoded route.Service.
 	Compiled []byte
-	// Labels and Port are set only while gateways of 1.0.0 are being replaced, which cannot read Compiled.
-	Labels   map[string]string
-	Port     uint16 // see cluster.DefaultHTTPPort
 	Backends []Backend
 	// Lost are the ids of the tasks whose hosts do not answer; see cluster.Node.Lost.
 	Lost []string `json:",omitempty"`

@@ -80,11 +80,6 @@ type WantedNetwork struct {
 	NodeAddr netip.Addr
 	// Floats are the floating IPs of this node. They are only set for the ingress network.
 	Floats []netip.Prefix
-
-	// Only nodes of 1.3 read the following. They do not build an encrypted network without Keys, which are the HostKeys,
-	// and open all ports of tasks in the ingress network without ListsRoutedPorts.
-	Keys             []cluster.DataKey
-	ListsRoutedPorts bool `json:",omitempty"`
 }
 
 // FromNothing is the value of WantedNetwork.ConfigFrom for a network that hosts create without a config-only network. It

@@ -51,7 +51,7 @@ type GatewayStatus struct {
 	PublishedAddrs []netip.Addr `json:",omitempty"`
 	// Addresses is the number of addresses in the ingress network for nodes, virtual IPs and tasks.
 	Addresses, UsedAddresses int
-	// CountsRequests and CanServeDashboard are always true. Clients of 1.3 read them.
+	// CountsRequests and CanServeDashboard are always true.
 	CountsRequests, CanServeDashboard bool
 }
 

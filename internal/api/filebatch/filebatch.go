@@ -22,12 +22,9 @@ const (
 	maxDelay  = 200 * time.Microsecond // how long a packet waits for others
 )
 
-// The services that a client offers in its session: BuildKit's DiffCopy, with packets sent in batches. In
-// version 2, Identify sets Devmajor and Devminor of regular files. Earlier daemons only know version 1.
-var (
-	filesV1 = service("skep.build.v1.Files")
-	filesV2 = service("skep.build.v2.Files")
-)
+// filesService is what a client offers in its session: BuildKit's DiffCopy, with packets sent in batches. Identify sets
+// Devmajor and Devminor of regular files.
+var filesService = service("skep.build.v2.Files")
 
 func service(name string) *grpc.ServiceDesc {
 	return &grpc.ServiceDesc{
@@ -52,37 +49,31 @@ type Directory struct {
 // NewProvider returns a session attachable that serves directories in batches. Their files are owned by root, as
 // with BuildKit's client.
 func NewProvider(all map[string]fsutil.FS) (session.Attachable, error) {
-	plain, identified := filesync.StaticDirSource{}, filesync.StaticDirSource{}
+	dirs := filesync.StaticDirSource{}
 	for name, dir := range all {
-		ownedByRoot := func(identify func(string, *types.Stat)) (fsutil.FS, error) {
-			return fsutil.NewFilterFS(dir, &fsutil.FilterOpt{Map: func(path string, s *types.Stat) fsutil.MapResult {
-				s.Uid, s.Gid = 0, 0
-				identify(path, s)
-				return fsutil.MapResultKeep
-			}})
-		}
 		identify := func(string, *types.Stat) {}
-		var err error
-		if plain[name], err = ownedByRoot(identify); err != nil {
-			return nil, err
-		}
 		if d, ok := dir.(identifier); ok {
 			identify = d.Identify
 		}
-		if identified[name], err = ownedByRoot(identify); err != nil {
+
+		ownedByRoot, err := fsutil.NewFilterFS(dir, &fsutil.FilterOpt{Map: func(path string, s *types.Stat) fsutil.MapResult {
+			s.Uid, s.Gid = 0, 0
+			identify(path, s)
+			return fsutil.MapResultKeep
+		}})
+		if err != nil {
 			return nil, err
 		}
+		dirs[name] = ownedByRoot
 	}
-	return offer{filesync.NewFSSyncProvider(plain), filesync.NewFSSyncProvider(identified)}, nil
+
+	return offer{filesync.NewFSSyncProvider(dirs)}, nil
 }
 
-// offer serves the same directories in both versions of the protocol: plain in version 1, identified in version 2.
-type offer struct{ plain, identified session.Attachable }
+// offer serves directories as filesService.
+type offer struct{ files session.Attachable }
 
-func (o offer) Register(s *grpc.Server) {
-	s.RegisterService(filesV1, o.plain)
-	s.RegisterService(filesV2, o.identified)
-}
+func (o offer) Register(s *grpc.Server) { s.RegisterService(filesService, o.files) }
 
 func serve(files any, s grpc.ServerStream) error {
 	raw := &grpc.GenericServerStream[types.Packet, types.Packet]{ServerStream: s}
@@ -102,12 +93,9 @@ func (s batchedCall) RecvMsg(m any) error { return s.batches.RecvMsg(m) }
 // Open starts a DiffCopy call to a client, in batches if the client supports them, or else with BuildKit's
 // protocol. The caller must call Flush after its last send. end closes the sending side of the stream.
 func Open(ctx context.Context, c session.Caller) (_ *Stream, end func() error, err error) {
-	for _, service := range []*grpc.ServiceDesc{filesV2, filesV1} {
-		method := session.MethodURL(service.ServiceName, service.Streams[0].StreamName)
-		if !c.Supports(method) {
-			continue
-		}
-		s, err := c.Conn().NewStream(ctx, &service.Streams[0], method, grpc.ForceCodec(codec{}))
+	stream := &filesService.Streams[0]
+	if method := session.MethodURL(filesService.ServiceName, stream.StreamName); c.Supports(method) {
+		s, err := c.Conn().NewStream(ctx, stream, method, grpc.ForceCodec(codec{}))
 		if err != nil {
 			return nil, nil, err
 		}

@@ -96,7 +96,8 @@ func (s *settings) sites() *Sites {
 // label has the swarm choose it.
 func Scalable(s *compose.Service) bool {
 	r := s.Spec.Mode.Replicated
-	named := s.NamesReplicas || r == nil || r.Replicas != nil && *r.Replicas != s.DefaultReplicas() // contents of 1.3 lack NamesReplicas
+	isDefault := r != nil && (r.Replicas == nil || *r.Replicas == s.DefaultReplicas())
+	named := s.NamesReplicas || !isDefault // only the files give another number
 	_, isCronjob := labels.ParseCronjob(s.Spec.Labels)
 	automatic := isCronjob || s.Spec.Labels[labels.Scale] != "" || s.Spec.Labels[labels.Schedule] != ""
 

@@ -14,8 +14,6 @@ type Control struct {
 	Configs   Configs
 	Volumes   ClusterVolumes
 	Stacks    func() []string // see store.View.Stacks
-	// RequireUpgraded returns an error unless all nodes run this release.
-	RequireUpgraded func(what string) error
 }
 
 // ControlOf returns the Control of a manager.
@@ -23,7 +21,6 @@ func ControlOf(a *control.API) Control {
 	return Control{
 		Swarm: a.Swarm, Proposals: a.Proposals, Nodes: a.Nodes, Services: a.Services, Jobs: a.Jobs, Tasks: a.Tasks,
 		Secrets: a.Secrets, Configs: a.Configs, Volumes: a.Volumes, Stacks: func() []string { return a.Store.View().Stacks() },
-		RequireUpgraded: a.Nodes.RequireUpgraded,
 	}
 }
 

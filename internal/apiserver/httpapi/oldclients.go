@@ -9,7 +9,7 @@ import (
 
 // oldClients are the versions that the releases before version.Oldest put into Docker's User-Agent. The first two are
 // commits. They are matched exactly, because other programs also link docker/cli and give it their own version.
-var oldClients = []string{"0adf334", "cd4ab64", "1.0.0", "1.1.0", "1.2.0"}
+var oldClients = []string{"0adf334", "cd4ab64", "1.0.0", "1.1.0", "1.2.0", "1.3.0"}
 
 // oldClientAPIVersion marks the requests that an old client sends to skep's own routes, which have Go's User-Agent. The
 // client learns this version from its ping, and puts it into every path.

@@ -24,9 +24,8 @@ import (
 
 // projectHandlers serves the files that deploys of Compose projects ship.
 type projectHandlers struct {
-	images  func() (SwarmImages, error)
-	disks   Disks
-	control func() (Control, error)
+	images func() (SwarmImages, error)
+	disks  Disks
 }
 
 // LayeredFiles is the part of SwarmImages for folders that are shipped as their changes. *share.Service implements it.
@@ -100,7 +99,7 @@ func parseLayers(query url.Values) ([]imageref.Layer, error) {
 	return layers, nil
 }
 
-// layered returns the store for files with several layers, which nodes of the previous release cannot mount.
+// layered returns the store for files with several layers.
 func (h *projectHandlers) layered() (LayeredFiles, error) {
 	images, err := h.images()
 	if err != nil {
@@ -109,14 +108,6 @@ func (h *projectHandlers) layered() (LayeredFiles, error) {
 	layered, ok := images.(LayeredFiles)
 	if !ok {
 		return nil, errs.NotImplementedf("this daemon stores only whole folders")
-	}
-
-	c, err := h.control()
-	if err != nil {
-		return nil, err
-	}
-	if err := c.RequireUpgraded("an upload of only the changed files"); err != nil {
-		return nil, errs.Conflictf("%v", err) // unlike after a failure that passes, the client then uploads the whole folder
 	}
 
 	return layered, nil

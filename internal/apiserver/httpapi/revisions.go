@@ -98,7 +98,7 @@ func firstRevision(r *http.Request) (int, error) {
 	return from, nil
 }
 
-// refuseOldDeploy answers a client of 1.3. If the route were unknown, that would begin to write the services itself.
+// refuseOldDeploy answers a route that the manual lists, and that revisions have replaced.
 func refuseOldDeploy(http.ResponseWriter, *http.Request) error {
 	return errs.Invalidf("this client is too old to deploy to skep %s: upgrade it", cluster.CurrentRelease)
 }

@@ -112,9 +112,6 @@ func (h *serviceHandlers) update(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	q := r.URL.Query()
-	if q.Has("hooks") { // a client of 1.3 restarts a stack, and would run its migrations
-		return refuseOldDeploy(w, r)
-	}
 
 	opts := ServiceOptions{
 		RegistryAuth: r.Header.Get(registry.AuthHeader), AuthFrom: q.Get("registryAuthFrom"), Rollback: q.Get("rollback"),

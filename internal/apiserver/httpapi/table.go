@@ -106,7 +106,7 @@ func (s *Server) clusterRoutes() []route {
 	plugins := swarmPluginHandlers{s.SwarmPlugins, s.ManagedPlugins}
 	disks := diskHandlers{s.Disks}
 	dryRuns := dryRunHandlers{s.Grants, s.Data, s.Alerts, s.Stacks, s.GitDeploys}
-	projects := projectHandlers{controlPart(s, func(Control) SwarmImages { return s.SwarmImages }), s.Disks, s.Control}
+	projects := projectHandlers{controlPart(s, func(Control) SwarmImages { return s.SwarmImages }), s.Disks}
 	tasks := taskHandlers{controlPart(s, func(c Control) Tasks { return c.Tasks }), s.Logs}
 	return slices.Concat(
 		swarm.routes(), nodes.routes(), services.routes(), jobs.routes(), gateway.routes(), data.routes(), tasks.routes(),

@@ -14,15 +14,15 @@ func TestADaemonThatIsTooOldGetsOnlyTheCommandsOfAnUpgrade(t *testing.T) {
 		server, name, line string
 		refused            bool
 	}{
-		{"skep/1.2.0 (linux)", NameSkep, "secret rm old", true},
-		{"skep/1.2.0 (linux)", NameSkep, "backup ls", true},
-		{"skep/1.2.0 (linux)", NameSkep, "events", true},
+		{"skep/1.3.0 (linux)", NameSkep, "secret rm old", true},
+		{"skep/1.3.0 (linux)", NameSkep, "backup ls", true},
+		{"skep/1.3.0 (linux)", NameSkep, "events", true},
 		{"skep/cd4ab64 (linux)", NameSkep, "secret rm old", true},
-		{"skep/1.2.0 (linux)", NameSkep, "node ls", false},
-		{"skep/1.2.0 (linux)", NameSkep, "secret rm --help", false},
-		{"skep/1.2.0 (linux)", NameDocker, "secret rm old", false},
-		{"skep/1.3.0 (linux)", NameSkep, "secret rm old", false},
-		{"Docker/1.2.0 (linux)", NameSkep, "secret rm old", false},
+		{"skep/1.3.0 (linux)", NameSkep, "node ls", false},
+		{"skep/1.3.0 (linux)", NameSkep, "secret rm --help", false},
+		{"skep/1.3.0 (linux)", NameDocker, "secret rm old", false},
+		{"skep/1.4.0 (linux)", NameSkep, "secret rm old", false},
+		{"Docker/1.3.0 (linux)", NameSkep, "secret rm old", false},
 	} {
 		var requests atomic.Int32 // other than pings
 		daemon := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

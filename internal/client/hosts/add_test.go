@@ -21,13 +21,13 @@ func fails(err error, want string) bool {
 	return (err == nil) == (want == "") && strings.Contains(fmt.Sprint(err), want)
 }
 
-// server returns a host that runs skep 1.3.0, has no firewall and is in no swarm.
+// server returns a host that runs skep 1.4.0, has no firewall and is in no swarm.
 func server(name, addr string) *host {
 	h := &host{url: &url.URL{Scheme: "ssh", Host: name}, address: "ssh://" + name, facts: parseFacts(values{
 		"system": {"Linux"}, "kernel": {"6.1.0"}, "machine": {"x86_64"}, "systemd": {""}, "free": {"9000000"}, "docker": {"skep"},
 		"hostname": {name}, "address": {"eth0 " + addr + "/24"},
 	})}
-	h.build.Version, h.swarm.LocalNodeState = "1.3.0", swarm.LocalNodeStateInactive
+	h.build.Version, h.swarm.LocalNodeState = "1.4.0", swarm.LocalNodeStateInactive
 	return h
 }
 
@@ -179,8 +179,8 @@ func TestANewSwarmGetsSafeDefaults(t *testing.T) {
 
 func TestAHostThatIsTooOldGetsTheRelease(t *testing.T) {
 	a := adding(nil, server("a", "10.0.0.1"), server("b", "10.0.0.2"))
-	a.release = archiveOf(t, "1.4.0")
-	a.named[1].build.Version = "1.2.0"
+	a.release = archiveOf(t, "1.5.0")
+	a.named[1].build.Version = "1.3.0"
 
 	if err := a.plan(t.Context()); err != nil || a.members[0].install != nil || a.members[1].install == nil {
 		t.Errorf("%s: %v", todo(a), err)
@@ -188,7 +188,7 @@ func TestAHostThatIsTooOldGetsTheRelease(t *testing.T) {
 }
 
 func TestNoHostJoinsASwarmThatIsTooOld(t *testing.T) {
-	for theirs, refusal := range map[string]string{"1.2.0": "skep swarm upgrade", "1.3.0": ""} {
+	for theirs, refusal := range map[string]string{"1.3.0": "skep swarm upgrade", "1.4.0": ""} {
 		n := nodeOn(server("a", "10.0.0.1"), swarm.NodeRoleManager)
 		n.Description.Engine.EngineVersion = theirs
 		if err := adding([]swarm.Node{n}).checkManagerVersions(); !fails(err, refusal) {

@@ -16,7 +16,7 @@ import (
 // signedPackages writes a release with a .deb and an archive, and then replaces some of its files.
 func signedPackages(t *testing.T, replace map[string][]byte) Packages {
 	dir, sums := t.TempDir(), []byte{}
-	files := map[string][]byte{"skep_1.3.0_amd64.deb": []byte("deb"), "skep_1.3.0_amd64.tar.gz": []byte("archive")}
+	files := map[string][]byte{"skep_1.4.0_amd64.deb": []byte("deb"), "skep_1.4.0_amd64.tar.gz": []byte("archive")}
 	for name, content := range files {
 		sums = fmt.Appendf(sums, "%x  %s\n", sha256.Sum256(content), name)
 	}
@@ -48,7 +48,7 @@ func TestOnlySignedPackagesAreInstalled(t *testing.T) {
 		"":                             nil,
 		"it is made by the key":        {"key": ssh.MarshalAuthorizedKey(signerOf(t, 2).PublicKey())},
 		"is not one of this":           {sumsFile: []byte("other")},
-		"the checksum that was signed": {"skep_1.3.0_amd64.tar.gz": []byte("other")},
+		"the checksum that was signed": {"skep_1.4.0_amd64.tar.gz": []byte("other")},
 	} {
 		if err := signedPackages(t, replace).Check(t.Context(), []*Login{{server("a", "10.0.0.1")}}); !fails(err, want) {
 			t.Errorf("got %v, want %q", err, want)

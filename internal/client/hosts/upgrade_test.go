@@ -15,9 +15,9 @@ func archiveOf(t *testing.T, number string) *release {
 	return &release{Build: version.Build{Version: number}, from: t.TempDir(), signer: "key", chosen: chosen}
 }
 
-// upgrading returns an upgrader from skep 1.3.0 to 1.4.0. The name of each node describes it.
+// upgrading returns an upgrader from skep 1.4.0 to 1.5.0. The name of each node describes it.
 func upgrading(t *testing.T, names string) *upgrader {
-	u := &upgrader{session: &session{release: archiveOf(t, "1.4.0")}}
+	u := &upgrader{session: &session{release: archiveOf(t, "1.5.0")}}
 	for name := range strings.FieldsSeq(names) {
 		is := func(word string) bool { return strings.Contains(name, word) }
 		h := server(name, "10.0.0.1")
@@ -32,11 +32,11 @@ func upgrading(t *testing.T, names string) *upgrader {
 
 		switch {
 		case is("done"), is("interrupted"):
-			h.build.Version = "1.4.0"
+			h.build.Version = "1.5.0"
 		case is("newer"):
 			h.build.Version = "1.10.0"
 		case is("old"):
-			h.build.Version = "1.2.0"
+			h.build.Version = "1.3.0"
 		}
 		n.Description.Engine.EngineVersion = h.build.Version
 		if is("silent") {
@@ -81,7 +81,7 @@ func TestTheOrderOfUpgrades(t *testing.T) {
 }
 
 func TestNoNodeIsDowngraded(t *testing.T) {
-	if err := upgrading(t, "leader newer-worker").plan(t.Context()); !fails(err, "would get the older 1.4.0") {
+	if err := upgrading(t, "leader newer-worker").plan(t.Context()); !fails(err, "would get the older 1.5.0") {
 		t.Error(err)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/pflag"
 
@@ -103,13 +102,9 @@ func (c hostChange) changesSettings() bool {
 	return len(c.AddHostNames)+len(c.RemoveHostNames) > 0 || c.MainHostName != nil
 }
 
-// readSettings returns the settings of a stack. A daemon of the previous release has none.
+// readSettings returns the settings of a stack.
 func readSettings(ctx context.Context, docker command.Cli, stack string) (settings skepapi.StackSettings, _ error) {
 	err := rawapi.GetJSON(ctx, docker.Client(), pathOf(stack, "settings"), &settings)
-	if errdefs.IsNotFound(err) {
-		err = nil
-	}
-
 	return settings, err
 }
 

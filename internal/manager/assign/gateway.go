@@ -3,7 +3,6 @@ package assign
 import (
 	"cmp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -47,10 +46,10 @@ func (w *planning) gateway() {
 	if !routes {
 		return
 	}
-	compiled, withLabels := w.v.Routes(), needsLabels(w.v, g)
+	compiled := w.v.Routes()
 	for _, s := range w.v.Services() {
 		if compiled[s.ID] != nil && route.Relevant(s.Spec.Labels) {
-			w.route(set, s, compiled[s.ID], ingress, withLabels)
+			w.route(set, s, compiled[s.ID], ingress)
 		}
 	}
 	for _, s := range store.Secrets.List(w.v) {
@@ -62,7 +61,7 @@ func (w *planning) gateway() {
 }
 
 // route adds a service with its serving tasks. ingress may be nil.
-func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Service, ingress *cluster.Network, withLabels bool) {
+func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Service, ingress *cluster.Network) {
 	var backends []nodeapi.Backend
 	var lost []string
 	var ids strings.Builder
@@ -78,7 +77,6 @@ func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Servi
 			ids.WriteString(t.ID)
 		}
 	}
-	ids.WriteString(strconv.FormatBool(withLabels))
 
 	interrupted := len(backends) == 0 && s.Updating()
 	maintenance := nodeapi.MaintenanceOf(store.MaintenanceOf(w.v, s))
@@ -91,9 +89,6 @@ func (w *planning) route(set *itemSet, s *cluster.Service, compiled *route.Servi
 		}
 		if scale := s.Spec.Mode.Replicated; scale != nil && scale.Replicas != nil {
 			r.Stopped = *scale.Replicas == 0 && cluster.IdleTime(o) == 0
-		}
-		if withLabels {
-			addLabels(r, s, compiled)
 		}
 		return r
 	}))

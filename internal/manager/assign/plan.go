@@ -366,7 +366,6 @@ func (w *planning) node(id string, hold func(*cluster.Task) bool) {
 		put(set, key{nodeapi.ItemNetwork, n.ID}, in, w.body(func() any {
 			wn := wantedNetwork(n, addr, port)
 			wn.HostKeys, wn.ESP = hostKeys(keys), espIn(n, node)
-			wn.Keys = wn.HostKeys
 			wn.Floats = floatsIn(n, node)
 			return wn
 		}))
@@ -447,7 +446,6 @@ func wantedNetwork(n *cluster.Network, addr netip.Addr, port uint32) *nodeapi.Wa
 		ID: n.ID, Name: n.Spec.Name, Driver: n.Driver(), Subnet: n.Subnet, Gateway: n.Gateway, More: n.More,
 		VNI: n.VNI, Port: port, Ingress: n.Spec.Ingress, Internal: n.Spec.Internal,
 		Attachable: n.Spec.Attachable, Labels: n.Spec.Labels, NodeAddr: addr, Removed: n.PendingDelete,
-		ListsRoutedPorts: n.Spec.Ingress,
 	}
 	if from := n.Spec.ConfigFrom; from != nil && !n.Overlay() {
 		wn.ConfigFrom = from.Network

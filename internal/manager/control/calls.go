@@ -25,7 +25,6 @@ func (a *API) register() {
 	calls.Register(t, "service.run", calls.Writes, a.Services.run)
 	calls.Register(t, "service.renew", calls.Writes, a.Services.renew)
 	calls.Register(t, "service.pushed", calls.Writes, a.Services.pushed)
-	calls.Register(t, "service.pushed.own", calls.Writes, a.Services.pushed) // for followers of 1.3
 	calls.Register(t, "service.scaling", calls.Reads, a.Services.scaling)
 	calls.Register(t, "jobs", calls.ReadsObserved, a.Jobs.list)
 

@@ -6,7 +6,6 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -15,9 +14,6 @@ func checkLinks(d *draft) {
 	links, mounts := d.options().Link, cluster.MountsOf(d.spec)
 	if len(links) == 0 {
 		return
-	}
-	if err := store.RequireFormat(d.v, cluster.CurrentFormat, "the label "+labels.Link); err != nil {
-		d.add(precondition("%v", err))
 	}
 
 	seen := map[string]bool{}

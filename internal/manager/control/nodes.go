@@ -101,12 +101,6 @@ func (a *Nodes) Counts() (nodes, managers int) {
 	return nodes, managers
 }
 
-// RequireUpgraded returns an error unless all nodes run this release; see store.RequireFormat. It reads this manager's
-// own state.
-func (a *Nodes) RequireUpgraded(what string) error {
-	return store.RequireFormat(a.store.View(), store.Format, what)
-}
-
 func (a *Nodes) members() map[string]raftlog.Member {
 	out := map[string]raftlog.Member{}
 	for _, member := range a.raft.Members() {

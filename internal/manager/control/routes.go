@@ -58,10 +58,8 @@ func checkLoginBypass(d *draft) {
 	}
 }
 
-// checkHostLabels refuses a main host name that the service does not have, and what an older manager would not serve.
+// checkHostLabels refuses a main host name that the service does not have.
 func (d *draft) checkHostLabels() {
-	const formerLimit = 64 // entries of the label in the previous release
-
 	if d.spec.Labels[labels.HTTPHost] == "" && d.spec.Labels[labels.HTTPMainHost] == "" {
 		return
 	}
@@ -70,17 +68,6 @@ func (d *draft) checkHostLabels() {
 	if o.HTTPMainHost != "" && !slices.ContainsFunc(o.HTTPHost, func(claim labels.HostPath) bool { return claim.Host == o.HTTPMainHost }) {
 		d.add(invalid("the service lacks its main host name %s: change the label %s first, in a stack with 'skep stack set --main-host-name'",
 			o.HTTPMainHost, labels.HTTPMainHost))
-	}
-
-	if (o.HTTPMainHost != "" || len(o.HTTPHost) > formerLimit) && d.v.Format() < cluster.CurrentFormat {
-		d.add(precondition("a main host name, and more than %d host names, need skep %s on every manager: finish the upgrade with 'skep swarm upgrade'",
-			formerLimit, cluster.CurrentRelease))
-	}
-
-	if slices.ContainsFunc(o.HTTPHost, func(claim labels.HostPath) bool { return labels.HostAddr(claim.Host).Is6() }) {
-		if err := store.RequireFormat(d.v, cluster.CurrentFormat, "a site at an IPv6 address"); err != nil {
-			d.add(precondition("%v", err))
-		}
 	}
 }
 

@@ -91,7 +91,7 @@ func gatewayOn(v store.View, g *cluster.Service, n *cluster.Node) skepapi.Gatewa
 		out.Message = "the node does not meet the constraints"
 		return out
 	case n.TooOld():
-		out.Message = "the node runs a release before 1.3: upgrade it"
+		out.Message = "the node runs a release before " + cluster.PreviousRelease + ": upgrade it"
 		return out
 	}
 	out.State = skepapi.GatewayStarting

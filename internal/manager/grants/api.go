@@ -15,7 +15,6 @@ func register(t *calls.Table) *API {
 	a := &API{t}
 	calls.Register(t, "grants", calls.Reads, a.list)
 	calls.Register(t, "grant.put", calls.Writes, a.put)
-	calls.Register(t, "grant.put.hostnames", calls.Writes, a.put) // for followers of 1.3
 	calls.Register(t, "grant.update", calls.Writes, a.update)
 	calls.Register(t, "grant.remove", calls.Writes, a.remove)
 	calls.Register(t, "grant.password", calls.Writes, a.setPassword)

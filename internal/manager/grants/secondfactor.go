@@ -43,7 +43,7 @@ func (a *API) UseCode(ctx context.Context, use CodeUse) (valid bool, err error) 
 
 func (a *API) useCode(ctx context.Context, use CodeUse) (bool, error) {
 	err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
-		account, err := store.AccountToEdit(v, use.Grant, "a second factor")
+		account, err := store.AccountToEdit(v, use.Grant)
 		if err != nil {
 			return nil, err
 		}

@@ -55,7 +55,7 @@ func (a *API) checkRestore(ctx context.Context, c cluster.StackCall[struct{}]) (
 		case !c.Rights.HasStack(c.Stack):
 			return errs.Deniedf("the stack %s is outside of your part of the swarm", c.Stack)
 		case !checksRun(v):
-			return errs.Conflictf("the swarm is a drill, or is being restored or upgraded, and checks no backups")
+			return errs.Conflictf("the swarm is a drill or is being restored, and checks no backups")
 		case len(servicesOf(v, c.Stack)) == 0:
 			return errs.NotFoundf("nothing found in stack: %s", c.Stack)
 		case store.History(v, c.Stack).Live().Number == 0:
@@ -72,7 +72,7 @@ func (a *API) checkRestore(ctx context.Context, c cluster.StackCall[struct{}]) (
 }
 
 func checksRun(v store.View) bool {
-	return HasRevisions(v) && !v.Cluster().Drill && v.Recovery() == nil && store.RequireFormat(v, cluster.CurrentFormat, "a check") == nil
+	return v.Cluster() != nil && !v.Cluster().Drill && v.Recovery() == nil
 }
 
 // wantsCheck reports whether a service has backups, on which a check starts it.

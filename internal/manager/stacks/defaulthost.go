@@ -113,9 +113,6 @@ func swarmAddresses(v store.View, settings cluster.GatewaySettings) (all []strin
 			ipv6 = append(ipv6, labels.AddrHost(a))
 		}
 	}
-	if store.RequireFormat(v, cluster.CurrentFormat, "a site at an IPv6 address") != nil {
-		return all
-	}
 
 	return append(all, ipv6...)
 }

@@ -44,9 +44,6 @@ func (d *draft) keep(live *cluster.Revision) error {
 	case d.have.Record.IsClosed():
 		return errs.Conflictf("the stack %s is an isolated copy, which has no backups", d.Stack)
 	}
-	if err := store.RequireFormat(d.v, cluster.CurrentFormat, "keeping a database"); err != nil {
-		return errs.Conflictf("%v", err)
-	}
 
 	sources, err := d.sourcesToKeep()
 	if err != nil {

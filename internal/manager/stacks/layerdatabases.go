@@ -48,7 +48,7 @@ func (k layerDatabases) refresh(ctx context.Context, stack string, rights *clust
 	v, tasks := k.calls.Store.View(), map[string][]string{} // by node
 	for _, s := range ownServices(v, stack, rights) {
 		for _, t := range v.TasksOf(s.ID) {
-			if n := v.Node(t.NodeID); t.Status.ContainerID != "" && n.Up() && !n.ReadsBelow(cluster.CurrentFormat) {
+			if n := v.Node(t.NodeID); t.Status.ContainerID != "" && n.Up() {
 				tasks[n.ID] = append(tasks[n.ID], t.ID)
 			}
 		}

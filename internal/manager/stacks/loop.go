@@ -83,9 +83,6 @@ func (l *Loop) pass(ctx context.Context, now time.Time, workers *reconcile.Worke
 		if s.Seal != nil {
 			again = reconcile.Sooner(again, stopUnsealed(now, v, s, &todo))
 		}
-		if !HasRevisions(v) {
-			continue
-		}
 
 		h := store.History(v, s.Name)
 		if s.Temporary == nil { // the stack that it serves reports its failure

@@ -88,10 +88,6 @@ func (m maintainer) checkBeginning(ctx context.Context, c cluster.StackCall[skep
 		return errs.Invalidf("the page must be HTML in UTF-8")
 	}
 
-	if err := store.RequireFormat(v, cluster.CurrentFormat, "maintenance"); err != nil {
-		return err
-	}
-
 	// A gateway keeps running when the daemon of its node is upgraded.
 	failures := m.askGateways(ctx, v, nodeapi.MaintenanceQuery{})
 	maps.DeleteFunc(failures, func(_ string, err error) bool { return !errdefs.IsNotImplemented(err) })

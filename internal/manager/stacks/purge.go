@@ -82,8 +82,6 @@ func planPurge(v store.View, c cluster.StackCall[skepapi.PurgeRequest]) (plan sk
 		return plan, err
 	case c.Rights != nil:
 		return plan, errs.Deniedf("only an admin can purge a stack, since that removes its seal and its source")
-	case !HasRevisions(v):
-		return plan, errs.Conflictf("a purge needs skep %s on every manager: finish the upgrade with 'skep swarm upgrade'", cluster.CurrentRelease)
 	case v.Cluster().Drill || v.Recovery() != nil:
 		return plan, errs.Conflictf("the swarm is a drill or is being restored, and purges no stack")
 	case s.Preview != nil:

@@ -37,7 +37,7 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 	}
 
 	err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
-		if store.Stacks.Get(v, c.Stack) == nil || !HasRevisions(v) {
+		if store.Stacks.Get(v, c.Stack) == nil {
 			return nil, errUnchanged
 		}
 

@@ -139,8 +139,6 @@ func checkSettable(v store.View, record *cluster.Stack, rights *cluster.ClientRi
 		return errs.Conflictf("the stack %s is a preview, which gets its host name from its branch", record.Name)
 	case record.Ending():
 		return errRemoving(record)
-	case v.Format() < cluster.CurrentFormat:
-		return errs.Conflictf("further host names need skep %s on every manager: finish the upgrade with 'skep swarm upgrade'", cluster.CurrentRelease)
 	}
 
 	return nil
@@ -172,7 +170,7 @@ func (a *API) editValues(ctx context.Context, name string, rights *cluster.Clien
 // name of the live content stays until the next deploy, since the tasks may know only that one.
 func (a *API) serveOwnName(v store.View, record *cluster.Stack, former string, rights *cluster.ClientRights) []store.Change {
 	own := record.Values.Site.HostName
-	if own == former || v.Format() < cluster.CurrentFormat {
+	if own == former {
 		return nil
 	}
 
@@ -218,7 +216,7 @@ func (a *API) deployedService(v store.View, record *cluster.Stack, name string) 
 // revision has deployed, unless they are for its files to say.
 func (a *API) keepSettings(v store.View, old, next *swarm.ServiceSpec, rollback bool) ([]store.Change, error) {
 	stored := store.Stacks.Get(v, old.Labels[cluster.LabelStack])
-	if stored == nil || next.Labels[cluster.LabelStack] != stored.Name || !HasRevisions(v) {
+	if stored == nil || next.Labels[cluster.LabelStack] != stored.Name {
 		return nil, nil
 	}
 

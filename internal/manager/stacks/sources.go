@@ -44,9 +44,7 @@ func (d *draft) takeFromSource(ctx context.Context, a *API, l *Ledger) error {
 		}
 	}
 
-	switch err := store.RequireFormat(d.v, cluster.CurrentFormat, "a copy or a promotion"); {
-	case err != nil:
-		return errs.Conflictf("%v", err)
+	switch {
 	case name == d.Stack:
 		return errs.Invalidf("name two different stacks")
 	case len(servicesOf(d.v, name)) == 0:

@@ -69,10 +69,5 @@ func checkUnseal(v store.View, stack string) error {
 		}
 	}
 
-	if len(store.ConfinedTo(v, stack)) == 0 {
-		return nil
-	}
-
-	// A manager of 1.3 would trust the stack's clients.
-	return store.RequireFormat(v, cluster.CurrentFormat, "unsealing a stack with clients")
+	return nil
 }

@@ -55,7 +55,6 @@ func New(t *calls.Table, cfg Config) *API {
 		calls.Register(t, "backup.target.remove", calls.Writes, a.removeTarget)
 		calls.Register(t, "backups", calls.Reads, a.backups)
 		calls.Register(t, "backup.run", calls.Writes, a.run)
-		calls.Register(t, "backup.run.own", calls.Writes, a.run) // managers of 1.3 ask under both names
 		calls.Register(t, "backup.cancel", calls.Writes, a.cancel)
 		calls.Register(t, "backup.accept", calls.Writes, a.accept)
 		calls.Register(t, "backup.restore", calls.Writes, a.restore)

@@ -77,7 +77,7 @@ type ClientConfig struct {
 	OnSession func(Session)
 	// AcceptsLeader is called before the first assignment of each session. If it returns false, the session goes on, so
 	// that the node is not declared down, but the agent gets no assignments. Optional.
-	AcceptsLeader func(context.Context, Session) bool
+	AcceptsLeader func(Session) bool
 	// OnConnect is called with nil when the leader has registered the node, and with the error
 	// when a session fails or ends.
 	OnConnect func(error)

@@ -231,7 +231,7 @@ func (s *clientSession) apply(ctx context.Context) error {
 func (s *clientSession) acceptsLeader(ctx context.Context) bool {
 	select {
 	case info := <-s.firstInfo:
-		return s.c.AcceptsLeader == nil || s.c.AcceptsLeader(ctx, info)
+		return s.c.AcceptsLeader == nil || s.c.AcceptsLeader(info)
 	case <-ctx.Done():
 		return false
 	}

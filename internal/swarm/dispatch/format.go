@@ -36,8 +36,8 @@ func checkReadsFormat(v store.View, supported uint32) error {
 	return nil
 }
 
-// Upgraded reports whether the manager at addr runs this release or a later one. It returns an error if the manager
-// does not answer.
+// Upgraded reports whether the manager at addr runs the previous release or a later one. It returns an error if the
+// manager does not answer.
 func (s *Server) Upgraded(ctx context.Context, addr string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()

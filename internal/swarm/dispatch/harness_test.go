@@ -435,7 +435,7 @@ func (w *world) daemon(ident *pki.Identity, run string, before []string, addrs .
 	format, refuseLeader := w.format, w.refuseLeader
 	var err error
 	n.client, err = NewClient(ClientConfig{
-		AcceptsLeader: func(context.Context, Session) bool { return !refuseLeader },
+		AcceptsLeader: func(Session) bool { return !refuseLeader },
 		Usage:         measures, Identity: ident, Agent: n.fakeAgent, Managers: managers, Dial: w.dial, Log: w.log.With("node", id),
 		Hello: func(netip.Addr) Hello {
 			n.mu.Lock()

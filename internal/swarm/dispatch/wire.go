@@ -109,7 +109,8 @@ type Session struct {
 	Plugins []cluster.WantedPlugin `cbor:",omitempty"`
 	// Reboot is nil unless a node should reboot now.
 	Reboot *nodeapi.RebootOrder `cbor:",omitempty"`
-	// Format is the newest format of the replicated state that the leader reads. It is zero for a leader of 1.3.
+	// Format is the newest format of the replicated state that the leader reads. It is zero for a leader that
+	// is too old.
 	Format uint32 `cbor:",omitempty"`
 }
 

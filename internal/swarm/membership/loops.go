@@ -21,7 +21,6 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/rollout"
 	"github.com/skep-dev/skep/internal/manager/services/schedule"
 	"github.com/skep-dev/skep/internal/manager/state/leader"
-	"github.com/skep-dev/skep/internal/manager/state/migrations"
 	"github.com/skep-dev/skep/internal/manager/volumes/backup"
 	"github.com/skep-dev/skep/internal/manager/volumes/clustervolumes"
 	"github.com/skep-dev/skep/internal/pki"
@@ -55,7 +54,6 @@ func (mgr *manager) loops() []leader.Loop {
 		mgr.moves.Run,
 		mgr.standbys.Run,
 		mgr.images.Run,
-		(&migrations.Loop{Store: st, Propose: propose, Log: log}).Run,
 		mgr.stackLoop(backups).Run,
 		mgr.stacks.gitLoop.Run,
 		backups.Run,

@@ -1,15 +1,10 @@
 package membership
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"time"
 
-	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -25,9 +20,6 @@ const (
 	aboutState  = "the state"
 	aboutLeader = "the leader"
 )
-
-// releaseProbe limits how long a node tries to learn the release of its leader.
-const releaseProbe = 3 * time.Second
 
 // migrate converts the state of earlier releases before this manager leads.
 func (mgr *manager) migrate(ctx context.Context, propose func(context.Context, ...store.Change) error) error {
@@ -88,10 +80,12 @@ func checkManagerUpgraded(name string, format uint32, upgraded, answers bool) er
 }
 
 // acceptsLeader reports whether this node applies the assignments of the leader of a session.
-func (m *member) acceptsLeader(ctx context.Context, s dispatch.Session) bool {
+func (m *member) acceptsLeader(s dispatch.Session) bool {
 	if s.Format >= cluster.CurrentFormat { // this release leads only with a converted state
 		m.cfg.Health.Clear(health.UpgradeUnfinished, aboutState)
-	} else if m.leaderTooOld(ctx, s) {
+	}
+
+	if s.Format < cluster.PreviousFormat {
 		m.cfg.Health.Set(health.UpgradeUnfinished, aboutLeader,
 			"the leader runs a skep older than "+cluster.PreviousRelease+", so this node keeps its containers and takes no work")
 		return false
@@ -100,36 +94,4 @@ func (m *member) acceptsLeader(ctx context.Context, s dispatch.Session) bool {
 	m.cfg.Health.Clear(health.UpgradeUnfinished, aboutLeader)
 
 	return true
-}
-
-// leaderTooOld reports whether a leader that does not name its format runs a release before 1.3. Sessions of those
-// releases look the same, so a worker asks for a route of the peer API that came with 1.3. In doubt it returns false.
-func (m *member) leaderTooOld(ctx context.Context, s dispatch.Session) bool {
-	if mgr := m.manager.Load(); mgr != nil && mgr.store.View().Format() >= cluster.PreviousFormat {
-		return false // no earlier release reads this state
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, releaseProbe)
-	defer cancel()
-
-	conn, err := m.dialPeer(ctx, s.Leader, m.client.Relay, s.Leader)
-	if errdefs.IsNotImplemented(err) {
-		return true // the relay came with 1.2
-	}
-	if err != nil {
-		return false
-	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-
-	if _, err := io.WriteString(conn, "GET /dashboard HTTP/1.1\r\nHost: leader\r\n\r\n"); err != nil {
-		return false
-	}
-	resp, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 4<<10)), nil)
-	if err != nil {
-		return false
-	}
-	defer resp.Body.Close()
-
-	return resp.StatusCode == http.StatusNotFound // 1.3 answers that the method is not allowed
 }

@@ -194,17 +194,3 @@ func TestACodeNeedsARecentProofOfThePassword(t *testing.T) {
 		refuses("a proof of the former password", proof, secret)
 	})
 }
-
-func TestASecondFactorWaitsForTheUpgradeOfAllManagers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newSiteOf(t, newManagerOf(t, cluster.PreviousFormat))
-		s.user("alice")
-		prompt, err := s.BeginSecondFactor(from("192.0.2.1"), "alice", password)
-		s.must(err)
-
-		_, err = s.ChangeSecondFactor(httptest.NewRecorder(), from("192.0.2.1"), prompt.Proof, s.nextCode(prompt.Secret))
-		if err == nil || !strings.Contains(err.Error(), "finish the upgrade") {
-			t.Errorf("got %v", err)
-		}
-	})
-}

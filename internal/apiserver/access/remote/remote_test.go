@@ -44,10 +44,7 @@ type manager struct {
 	Store *store.Store
 }
 
-func newManager(t *testing.T) manager { return newManagerOf(t, cluster.CurrentFormat) }
-
-// newManagerOf returns a manager whose state has a format.
-func newManagerOf(t *testing.T, format uint32) manager {
+func newManager(t *testing.T) manager {
 	t.Helper()
 	root, err := pki.NewRoot(time.Now())
 	if err != nil {
@@ -63,11 +60,6 @@ func newManagerOf(t *testing.T, format uint32) manager {
 	})
 	if err != nil {
 		t.Fatal(err)
-	}
-	for _, change := range changes {
-		if c, is := change.Object.(*cluster.Cluster); is {
-			c.Format = format
-		}
 	}
 	raft := alone{store.New()}
 	if err := raft.Propose(t.Context(), changes...); err != nil {

@@ -80,7 +80,7 @@ func setSource(v store.View, s *cluster.Stack, r skepapi.FollowRequest) error {
 	if err = cmp.Or(err, checkStack(v, s, r), checkRequest(u, r), checkPreviews(v, s, &r.Previews)); err != nil {
 		return err
 	}
-	f := *cmp.Or(s.Follow, &cluster.StackFollow{HoldsAll: true})
+	f := *cmp.Or(s.Follow, &cluster.StackFollow{})
 	if f.DeployKey == nil {
 		f.DeployKey, f.WebhookToken = make([]byte, ed25519.SeedSize), rand.Text()
 		rand.Read(f.DeployKey)

@@ -62,7 +62,7 @@ func TestRenamedLabelsAreConvertedWhereverTheyAreStored(t *testing.T) {
 	const revision = `{"Later":12345678901234567890,"File":"skep.backup.pause: 5s","Texts":[{"Content":"skep.schedule.zone=UTC"}],` +
 		`"Stack":{"Services":[{"Spec":{}},{"Spec":{"Labels":{"skep.backup.pause":"5s"}}}]}}`
 
-	st := stateIn(t, cluster.PreviousFormat)
+	st := stateIn(t, formatOf13)
 	write(t, st, store.Services.Create(&cluster.Service{ID: "job", Spec: spec("v1")}))
 	write(t, st,
 		store.Services.Update(&cluster.Service{

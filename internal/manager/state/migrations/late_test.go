@@ -1,14 +1,15 @@
 package migrations
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -16,7 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/plan"
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/manager/state/reconcile"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -104,7 +105,7 @@ func (o oldStack) store(t *testing.T, format uint32) *store.Store {
 // converted returns the state after the late migrations. It writes one group of each plan, as leaders do that crash.
 func (o oldStack) converted(t *testing.T) store.View {
 	t.Helper()
-	st := o.store(t, cluster.CurrentFormat)
+	st := o.store(t, formatOf14)
 
 	for range 50 {
 		todo := planLate(minute(1000), st.View())
@@ -253,7 +254,7 @@ func TestOldHistoriesBecomeRevisions(t *testing.T) {
 			t.Errorf("%s: got\n%s\nwant\n%s", name, strings.Join(got, "\n"), strings.Join(c.want, "\n"))
 		}
 
-		if s := store.Stacks.Get(v, "shop"); !s.Converted() || v.Cluster().Converted != cluster.CurrentFormat {
+		if s := store.Stacks.Get(v, "shop"); !s.Converted() || v.Cluster().Converted != formatOf14 {
 			t.Errorf("%s: the record is %+v, and the swarm is converted to %d", name, s, v.Cluster().Converted)
 		}
 	}
@@ -365,31 +366,33 @@ func TestAReasonThatMayHaveValuesStaysInTheLog(t *testing.T) {
 	}
 }
 
-func TestTheLoopWaitsUntilThePreviousReleaseCannotLead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		st := oldStack{configs: map[int]fields{1: {"label": "failed"}}}.store(t, cluster.PreviousFormat)
-		ctx, cancel := context.WithCancel(t.Context())
-		done := make(chan error)
-		go func() {
-			done <- (&Loop{Store: st, Propose: reconcile.Propose(logTo(st)), Log: slog.New(slog.DiscardHandler)}).Run(ctx)
-		}()
-
-		time.Sleep(90 * time.Second)
-		if n := st.View().Index(); n != 1 {
-			t.Errorf("%d entries were written in the previous format", n-1)
+// Each leader is lost after one entry. That also leaves the states that an unfinished conversion by 1.4 has left.
+func TestHistoriesAreConvertedBeforeAManagerLeads(t *testing.T) {
+	st := oldStack{configs: map[int]fields{1: {"label": "failed"}}}.store(t, formatOf13)
+	lostAfterOne := func(ctx context.Context, changes ...store.Change) error {
+		err := logTo(st)(ctx, changes...)
+		if v := st.View(); v.Format() < formatOf14 && len(store.History(v, "shop")) > 0 {
+			t.Error("a manager of 1.3 would see a revision")
 		}
 
-		c := *st.View().Cluster()
-		c.Format = cluster.CurrentFormat
-		write(t, st, store.PutCluster(&c))
-		time.Sleep(time.Second)
-		if v := st.View(); v.Cluster().Converted != cluster.CurrentFormat || len(store.History(v, "shop")) != 1 {
-			t.Errorf("the swarm is converted to %d, with the history %v", v.Cluster().Converted, store.History(v, "shop"))
-		}
+		return cmp.Or(err, errs.ErrNotLeader)
+	}
 
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
+	for leaders := 1; ; leaders++ {
+		err := Run(t.Context(), st, lostAfterOne, slog.New(slog.DiscardHandler))
+		if err == nil {
+			break
 		}
-	})
+		if !errors.Is(err, errs.ErrNotLeader) || leaders == 20 {
+			t.Fatalf("leader %d: %v", leaders, err)
+		}
+	}
+
+	v := st.View()
+	if v.Format() != formatOf14 || v.Cluster().Converted != formatOf14 {
+		t.Errorf("the state has the format %d, and is converted to %d", v.Format(), v.Cluster().Converted)
+	}
+	if h := store.History(v, "shop"); len(h) != 1 {
+		t.Errorf("the history is %v", h)
+	}
 }

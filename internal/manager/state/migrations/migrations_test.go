@@ -84,7 +84,7 @@ func TestMigrationsAreNumberedInOrder(t *testing.T) {
 func TestTheNextLeaderCompletesAMigration(t *testing.T) {
 	const configs = 20
 	st := withConfigs(t, cluster.PreviousFormat, configs, store.MaxEntry/configs) // more than one entry takes
-	all, log := []migration{{1, store.Format, "test", markConfigs}}, slog.New(slog.DiscardHandler)
+	all, log := []migration{{number: 1, format: store.Format, convert: markConfigs}}, slog.New(slog.DiscardHandler)
 
 	lostAfterOne := func(ctx context.Context, changes ...store.Change) error {
 		return errors.Join(logTo(st)(ctx, changes...), errs.ErrNotLeader)
@@ -102,7 +102,8 @@ func TestAMigrationRunsUntilTheStateHasItsFormat(t *testing.T) {
 	for format, left := range map[uint32]int{store.InitialFormat: 0, cluster.PreviousFormat: 0, store.Format: 1} {
 		st := withConfigs(t, format, 1, 1)
 
-		err := run(t.Context(), []migration{{1, store.Format, "test", markConfigs}}, st, logTo(st), slog.New(slog.DiscardHandler))
+		all := []migration{{number: 1, format: store.Format, convert: markConfigs}}
+		err := run(t.Context(), all, st, logTo(st), slog.New(slog.DiscardHandler))
 		if err != nil || unconverted(st) != left {
 			t.Errorf("format %d: %d configs are left: %v", format, unconverted(st), err)
 		}
@@ -114,14 +115,15 @@ func TestAStateThatCannotBeConvertedStaysAsItIs(t *testing.T) {
 	before := st.View().Index()
 	fails := func(store.View) ([]store.Change, error) { return nil, errors.New("unreadable") }
 
-	err := run(t.Context(), append(table(), migration{99, store.Format, "test", fails}), st, logTo(st), slog.New(slog.DiscardHandler))
+	all := append(table(), migration{number: 99, format: store.Format, convert: fails})
+	err := run(t.Context(), all, st, logTo(st), slog.New(slog.DiscardHandler))
 	if err == nil || st.View().Index() != before {
 		t.Errorf("%d entries were written: %v", st.View().Index()-before, err)
 	}
 }
 
 func TestOldFormatsRiseToThatOfThePreviousRelease(t *testing.T) {
-	for format, stale := range map[uint32]bool{0: true, 10: false, 15: false} {
+	for format, stale := range map[uint32]bool{0: true, 10: false, 15: false, 16: false} {
 		st := stateIn(t, format)
 		c := *st.View().Cluster()
 		c.RemovedNodes = map[string]time.Time{"gone": {}}

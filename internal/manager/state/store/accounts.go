@@ -32,12 +32,8 @@ func PutAccount(a *cluster.Account) Change {
 	return Accounts.Update(a)
 }
 
-// AccountToEdit is AccountOf, with an error if the grant is gone or a manager cannot store accounts. what is the subject
-// of that error.
-func AccountToEdit(v View, id, what string) (cluster.Account, error) {
-	if v.Format() < cluster.CurrentFormat { // workers do not matter
-		return cluster.Account{}, RequireFormat(v, cluster.CurrentFormat, what)
-	}
+// AccountToEdit is AccountOf, with an error if the grant is gone.
+func AccountToEdit(v View, id string) (cluster.Account, error) {
 	if id != cluster.ProviderAccount && Grants.Get(v, id) == nil {
 		return cluster.Account{}, errs.NotFoundf("access %s not found", id)
 	}
@@ -47,7 +43,7 @@ func AccountToEdit(v View, id, what string) (cluster.Account, error) {
 
 // EndSession returns the changes that sign out a session of an account.
 func EndSession(v View, id string, s cluster.Session, now time.Time) ([]Change, error) {
-	account, err := AccountToEdit(v, id, "ending a session on the managers")
+	account, err := AccountToEdit(v, id)
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ import (
 // and statuses, operations, nouns and rules for applying entries. Fields of nouns need none, since
 // managers preserve unknown ones.
 //
-// The releases 0.1, 0.2, 1.0, 1.1, 1.2 and 1.3 wrote the formats 1, 10, 11, 13, 15 and 16.
+// The releases 0.1, 0.2, 1.0, 1.1, 1.2, 1.3 and 1.4 wrote the formats 1, 10, 11, 13, 15, 16 and 17.
 const (
 	// InitialFormat is the format of a state that names none.
 	InitialFormat = 1

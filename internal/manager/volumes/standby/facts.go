@@ -138,5 +138,5 @@ func (f *facts) complete(v store.View) bool {
 	})
 }
 
-// takesPart reports whether a node has a release that knows standbys.
-func takesPart(n *cluster.Node) bool { return n.SupportedFormat >= cluster.CurrentFormat }
+// takesPart reports whether a node has connected with a release that gets requests.
+func takesPart(n *cluster.Node) bool { return n.SupportedFormat >= cluster.PreviousFormat }

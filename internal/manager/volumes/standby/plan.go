@@ -89,7 +89,7 @@ func plan(now time.Time, v store.View, units []*Unit, f *facts, rules *Rules) *p
 	p := &planner{facts: f, rules: rules, now: now, v: v, targets: map[*Unit]*cluster.Node{}, rhythms: map[*Set]*rhythm{}, held: map[string]int{}}
 	p.forget(units)
 	p.readInventories()
-	if v.Recovery() != nil || v.Cluster() == nil || v.Cluster().Converted < cluster.CurrentFormat {
+	if v.Recovery() != nil || v.Cluster() == nil {
 		return p
 	}
 
