@@ -12,9 +12,10 @@ import (
 // Scoped reports whether the rights are limited to a part of the swarm.
 func (r *ClientRights) Scoped() bool { return len(r.Stacks)+len(r.Labels) > 0 }
 
-// Owns reports whether an object with these labels is in the part of the swarm that the rights are for.
+// Owns reports whether an object with these labels is in the part of the swarm that the rights are for. r is nil
+// for all rights.
 func (r *ClientRights) Owns(object map[string]string) bool {
-	return !r.Scoped() || len(r.Selected(object)) > 0
+	return r == nil || !r.Scoped() || len(r.Selected(object)) > 0
 }
 
 // Selected returns the labels by which an object is in the part of the swarm that the rights are for.

@@ -102,5 +102,5 @@ type StackCall[T any] struct {
 
 // HasStack reports whether rights are for all of a stack. If r is nil, they are.
 func (r *ClientRights) HasStack(name string) bool {
-	return r == nil || r.Owns(map[string]string{LabelStack: name})
+	return r.Owns(map[string]string{LabelStack: name})
 }

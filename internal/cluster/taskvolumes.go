@@ -84,3 +84,14 @@ var volumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`)
 
 // ValidVolumeName reports whether a local volume can have a name.
 func ValidVolumeName(name string) bool { return len(name) <= 255 && volumeName.MatchString(name) }
+
+// WrittenVolumes returns the named volumes that a spec may write to.
+func WrittenVolumes(spec *swarm.ServiceSpec) (names []string) {
+	for _, m := range MountsOf(spec) {
+		if m.Type == mount.TypeVolume && m.Source != "" && !m.ReadOnly {
+			names = append(names, m.Source)
+		}
+	}
+
+	return names
+}

@@ -261,3 +261,12 @@ type Source struct {
 
 	Stored skepapi.DeployInput // what the swarm adds
 }
+
+// Specs returns the specs of the stack's services, which the caller may change.
+func (s *Stack) Specs() (specs []*swarm.ServiceSpec) {
+	for i := range s.Services {
+		specs = append(specs, &s.Services[i].Spec)
+	}
+
+	return specs
+}

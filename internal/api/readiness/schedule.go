@@ -17,3 +17,9 @@ func Scheduled(spec *swarm.ServiceSpec) bool {
 	ends := cluster.Job(spec) || p != nil && p.Condition != "" && p.Condition != swarm.RestartPolicyConditionAny
 	return spec.Labels[labels.Schedule] != "" || on && ends && spec.Labels["swarm.cronjob.schedule"] != ""
 }
+
+// WantsTasks reports whether a service is not scaled to zero.
+func WantsTasks(spec *swarm.ServiceSpec) bool {
+	r := spec.Mode.Replicated
+	return r == nil || r.Replicas == nil || *r.Replicas > 0
+}

@@ -14,7 +14,7 @@ import (
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-// PermitProposal implements stacks.Permit.
+// PermitProposal implements revisions.Permit.
 func (s *Server) PermitProposal(ctx context.Context, as cluster.Submitter, p *skepapi.Proposal) error {
 	var id *access.Identity
 	if as.Rights != nil { // otherwise the submitter has all rights, and needs no identity

@@ -17,7 +17,7 @@ type Permitter struct {
 	API atomic.Pointer[httpapi.Server]
 }
 
-// Permit implements stacks.Permit.
+// Permit implements revisions.Permit.
 func (p *Permitter) Permit(ctx context.Context, as cluster.Submitter, proposal *skepapi.Proposal) error {
 	api := p.API.Load()
 	if api == nil {

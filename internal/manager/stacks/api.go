@@ -1,28 +1,24 @@
-// Package stacks keeps the records of stacks and their revisions. A client submits a revision, and the leader carries it
-// out with that client's rights, checks it, and undoes it if it fails. advance is the state machine, and package plan
-// compares a revision with the swarm. An admin can seal a stack; package seal has the rules.
+// Package stacks keeps the records of stacks: their values, settings, seals and removals. Package revisions deploys
+// them, package copies takes code and data from one to another, and package seal has the rules of sealed stacks.
 package stacks
 
 import (
-	"cmp"
 	"context"
-	"slices"
-	"strings"
 
-	"github.com/skep-dev/skep/internal/api/readiness"
+	"github.com/skep-dev/skep/internal/api/plan"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/control"
+	"github.com/skep-dev/skep/internal/manager/stacks/copies"
+	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
-	"github.com/skep-dev/skep/internal/skepapi"
-	"github.com/skep-dev/skep/internal/statustext"
 )
 
 // Config has what the API needs besides the state.
 type Config struct {
 	Control  *control.API
-	Gateways Gateways
-	Permit   Permit
+	Gateways revisions.Gateways
+	Permit   revisions.Permit
 	// AskNode returns a node's answer to a request. If it is nil, a new seal does not check the connections of tasks,
 	// and a revision knows only the databases that nodes have reported by themselves.
 	AskNode func(ctx context.Context, nodeID, kind string, req any) ([]byte, error)
@@ -36,24 +32,27 @@ type Config struct {
 // the work there. All are safe for concurrent use.
 type API struct {
 	Config
+	*revisions.API
+	Copies *copies.API
+
 	calls      *calls.Table
-	contents   contentCache
 	maintainer maintainer
 	databases  layerDatabases
 }
 
-// New adds the calls to the table of a manager.
+// New adds the calls about stacks, their revisions and their copies to the table of a manager.
 func New(t *calls.Table, cfg Config) *API {
 	api := calls.Add(t, func(t *calls.Table) *API {
 		a := &API{Config: cfg, calls: t, maintainer: maintainer{calls: t, askNode: cfg.AskNode}}
 		a.databases = layerDatabases{calls: t, askNode: cfg.AskNode}
+		a.Copies = copies.New(t, cfg.CopyFiles)
+		a.API = revisions.New(t, revisions.Config{
+			Control: cfg.Control, Gateways: cfg.Gateways, Permit: cfg.Permit,
+			Records: records{a.databases}, Copies: a.Copies,
+		})
+		a.Copies.Revisions = a.API
+
 		calls.Register(t, "stack.databases", calls.Writes, a.databases.report)
-		calls.Register(t, "stacks", calls.Reads, a.list)
-		calls.Register(t, "stack.history", calls.ReadsObserved, a.history)
-		calls.Register(t, "stack.revise", calls.Writes, a.submit)
-		calls.Register(t, "stack.accept", calls.Writes, a.accept)
-		calls.Register(t, "stack.cancel", calls.Writes, a.cancel)
-		calls.Register(t, "stack.check", calls.Writes, a.checkRestore)
 		calls.Register(t, "seals", calls.ReadsObserved, a.seals)
 		calls.Register(t, "stack.seal", calls.Writes, a.seal)
 		calls.Register(t, "stack.unseal", calls.Writes, a.unseal)
@@ -78,75 +77,26 @@ func New(t *calls.Table, cfg Config) *API {
 	return api
 }
 
-// List lists the stacks that have revisions. rights is nil unless the client is limited. It also answers without a leader.
-func (a *API) List(ctx context.Context, rights *cluster.ClientRights) ([]skepapi.StackStatus, error) {
-	return calls.Ask(ctx, a.calls, "stacks", rights, a.list)
+// CheckRestore is that of package copies.
+func (a *API) CheckRestore(ctx context.Context, c cluster.StackCall[struct{}]) (cluster.RestoreCheck, error) {
+	return a.Copies.CheckRestore(ctx, c)
 }
 
-func (a *API) list(_ context.Context, rights *cluster.ClientRights) ([]skepapi.StackStatus, error) {
-	v, all := a.calls.Store.View(), []skepapi.StackStatus{}
+// records implements revisions.Records.
+type records struct{ databases layerDatabases }
 
-	for _, s := range store.Stacks.List(v) {
-		h := visible(store.History(v, s.Name), rights, "")
-		if newest := h.Find(func(r *cluster.Revision) bool { return r.ConfigID != "" }); newest.Number != 0 {
-			status := skepapi.StackStatus{
-				Name: s.Name, Newest: *newest.ShownTo(rights), Expires: s.Expires, Maintenance: skepapi.MaintenanceOf(s),
-				Live: h.Live().Number, LastGood: h.Find(func(r *cluster.Revision) bool { return r.Phase.Serves() }).Number,
-				Closed: s.IsClosed(), Temporary: s.Temporary != nil,
-			}
-			if rights.HasStack(s.Name) {
-				status.RestoreCheck = s.RestoreCheck.ShownTo(rights)
-			}
-			all = append(all, status)
-		}
-	}
-	slices.SortFunc(all, func(a, b skepapi.StackStatus) int { return cmp.Compare(a.Name, b.Name) })
-
-	return all, nil
+func (records) Values(v store.View, s *cluster.Stack) cluster.StackValues {
+	return inputOf(v, s).StackValues
 }
 
-// History returns the revisions of a stack from the number in the call's body on. If that is not 0, it adds the state of
-// the services. It also answers without a leader.
-func (a *API) History(ctx context.Context, c cluster.StackCall[int]) (skepapi.History, error) {
-	return calls.Ask(ctx, a.calls, "stack.history", c, a.history)
+func (records) HostNameObstacle(v store.View, s *cluster.Stack, rights *cluster.ClientRights) plan.Obstacle {
+	return hostNameObstacle(v, s, rights)
 }
 
-func (a *API) history(_ context.Context, c cluster.StackCall[int]) (skepapi.History, error) {
-	v := a.calls.Store.View()
-	h := visible(store.History(v, c.Stack), c.Rights, c.Client)
-	out := skepapi.History{
-		LiveConfig: h.Live().ConfigID, LivePhase: h.Live().Phase, Newest: h.Newest().Number, NoLeader: !a.Control.Raft.IsLeader(),
-	}
+func (records) TakeBack(l *revisions.Ledger) []string { return removal{l}.takeBack() }
 
-	for _, r := range h {
-		if r.Number >= c.Body {
-			out.Revisions = append(out.Revisions, r.ShownTo(c.Rights))
-		}
-	}
-	if c.Body == 0 {
-		return out, nil
-	}
-
-	if c.Rights.HasStack(c.Stack) {
-		out.Maintenance = skepapi.MaintenanceOf(store.Stacks.Get(v, c.Stack))
-	}
-
-	for _, s := range ownServices(v, c.Stack, c.Rights) {
-		st := readiness.Of(control.ShowService(v, s), control.ShowTasks(v, s.ID, true))
-		if st.RolledBack { // the revisions say whether that is news
-			st.Why = ""
-		}
-
-		st.Why, _, _ = strings.Cut(st.Why, statustext.LastCheck)
-		st.Why, _, _ = strings.Cut(st.Why, "\n") // what a hook has printed follows
-		out.Services = append(out.Services, st.Progress(s.Spec.Name))
-	}
-	slices.SortFunc(out.Services, func(a, b skepapi.ServiceProgress) int { return cmp.Compare(a.Name, b.Name) })
-
-	return out, nil
+func (r records) SearchDatabases(ctx context.Context, stack string, rights *cluster.ClientRights) {
+	r.databases.refresh(ctx, stack, rights)
 }
 
-// visible returns the revisions that a client owns, or has asked for. client may be empty.
-func visible(h cluster.History, rights *cluster.ClientRights, client string) cluster.History {
-	return slices.DeleteFunc(h, func(r *cluster.Revision) bool { return !r.OwnedBy(rights) && (client == "" || r.Who != client) })
-}
+func (records) Keep(d *revisions.Draft) error { return (&keeper{Draft: d}).plan() }

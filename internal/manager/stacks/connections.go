@@ -25,7 +25,7 @@ func (a *API) connections(ctx context.Context, r sealCall) (all nodeapi.Connecti
 	ctx, cancel := context.WithTimeout(ctx, connectionsTimeout)
 	defer cancel()
 	v, tasks := a.calls.Store.View(), map[string][]string{} // by node
-	for _, s := range servicesOf(v, r.Stack) {
+	for _, s := range store.ServicesOf(v, r.Stack) {
 		for _, t := range v.TasksOf(s.ID) {
 			if t.Status.State >= cluster.StateStarting && t.MayBeAlive() && v.Node(t.NodeID).Up() {
 				tasks[t.NodeID] = append(tasks[t.NodeID], t.ID)
@@ -67,7 +67,7 @@ func nodeAddrs(v store.View) (all []netip.Addr) {
 
 // cutConnections returns a violation for each connection of a stack's services that the new seal next would cut.
 func cutConnections(v store.View, stack string, next *cluster.Seal, all nodeapi.Connections) (found []seal.Violation) {
-	for _, s := range servicesOf(v, stack) {
+	for _, s := range store.ServicesOf(v, stack) {
 		for _, t := range v.TasksOf(s.ID) {
 			for _, to := range all[t.ID] {
 				d, inOverlay := doorFor(v, t, to)

@@ -64,7 +64,7 @@ func bindDoor(v store.View, stack string, d cluster.Door) (cluster.Door, error) 
 	members := func(n *cluster.Network, services []*cluster.Service) int {
 		return len(slices.DeleteFunc(slices.Clone(services), func(s *cluster.Service) bool { return !store.Joins(s.Spec, n) }))
 	}
-	own := servicesOf(v, stack)
+	own := store.ServicesOf(v, stack)
 	d.ServiceID, d.NetworkID = s.ID, slices.MinFunc(networks, func(a, b *cluster.Network) int {
 		return cmp.Or(members(b, own)-members(a, own), members(a, v.Services())-members(b, v.Services()), cmp.Compare(a.Spec.Name, b.Spec.Name))
 	}).ID
@@ -106,7 +106,7 @@ func sealWarnings(v store.View, stack string, seal *cluster.Seal) (all []string)
 	}
 	for _, id := range seal.DoorNetworks() {
 		n := v.Network(id)
-		if n != nil && slices.ContainsFunc(servicesOf(v, stack), func(s *cluster.Service) bool { return store.Joins(s.Spec, n) }) {
+		if n != nil && slices.ContainsFunc(store.ServicesOf(v, stack), func(s *cluster.Service) bool { return store.Joins(s.Spec, n) }) {
 			all = append(all, fmt.Sprintf("an allowed connection replaces the network %s in the services of the stack. Remove that network from its Compose "+
 				"file before the next deploy", n.Spec.Name))
 		}

@@ -23,11 +23,11 @@ func (a *API) setExpiry(ctx context.Context, c cluster.StackCall[skepapi.ExpiryR
 		at = time.Now().UTC().Add(c.Body.After)
 	}
 	set := func(v store.View, s *cluster.Stack) error {
-		switch err := checkClient(c.Rights, s, "change its expiry"); {
+		switch err := s.CheckClient(c.Rights, "change its expiry"); {
 		case err != nil:
 			return err
 		case s.Removing:
-			return errRemoving(s)
+			return s.ErrRemoving()
 		case c.Body.After == 0:
 		case c.Body.After < time.Second || c.Body.After > maxExpiry:
 			return errs.Invalidf("a stack can expire in a second at the earliest, and in a year at the latest")
@@ -48,8 +48,4 @@ func (a *API) setExpiry(ctx context.Context, c cluster.StackCall[skepapi.ExpiryR
 		return at, err
 	}
 	return at, set(a.calls.Store.View(), s)
-}
-
-func errRemoving(s *cluster.Stack) error {
-	return errs.Conflictf("the stack %s is being removed with its volumes: wait for that, or choose another name", s.Name)
 }

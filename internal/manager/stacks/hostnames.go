@@ -24,7 +24,7 @@ func hostNameObstacle(v store.View, s *cluster.Stack, rights *cluster.ClientRigh
 	isOwn := sync.OnceValue(func() map[labels.HostPath]bool {
 		all := map[labels.HostPath]bool{}
 		for _, service := range v.Services() {
-			own := service.Spec.Labels[cluster.LabelStack] == s.Name && owns(rights, service.Spec.Labels)
+			own := service.Spec.Labels[cluster.LabelStack] == s.Name && rights.Owns(service.Spec.Labels)
 			latest, _ := service.Written()
 
 			for _, claim := range append(plan.ClaimsIn(service.Spec), plan.ClaimsIn(latest)...) {
@@ -112,12 +112,12 @@ type hostNameEdit struct {
 }
 
 func (a *API) newHostNameEdit(v store.View, record *cluster.Stack, rights *cluster.ClientRights) *hostNameEdit {
-	e := &hostNameEdit{record: record, obstacle: hostNameObstacle(v, record, rights), services: ownServices(v, record.Name, rights)}
+	e := &hostNameEdit{record: record, obstacle: hostNameObstacle(v, record, rights), services: store.OwnServices(v, record.Name, rights)}
 	e.sites = e.sitesOf(func(s *cluster.Service) *swarm.ServiceSpec { return s.Spec })
 
 	var deployed []*swarm.ServiceSpec
 	for _, s := range e.services {
-		if service := a.deployedService(v, record, s.Spec.Name); service != nil {
+		if service := a.DeployedService(v, record, s.Spec.Name); service != nil {
 			deployed = append(deployed, &service.Spec)
 		}
 	}

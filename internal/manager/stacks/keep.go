@@ -15,6 +15,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -29,19 +30,25 @@ type keeping struct {
 	path   cluster.KeptPath
 }
 
-// keep plans a submission with Keep.
-func (d *draft) keep(live *cluster.Revision) error {
-	d.runs(live)
-	d.revision.Older = d.have.History.RolledBack()
+// keeper is the draft of a submission with Keep.
+type keeper struct {
+	*revisions.Draft
+	keeps []keeping
+}
+
+func (d *keeper) plan() error {
+	d.Reuse(d.Ledger.History.Live())
+	d.Store = d.storeKept
+	d.Revision.Older = d.Have.History.RolledBack()
 
 	switch {
 	case !d.Rights.HasStack(d.Stack):
 		return errs.Deniedf("the stack %s is outside of your part of the swarm", d.Stack)
-	case d.content == nil:
+	case d.Content == nil:
 		return errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", d.Stack)
-	case d.have.Record.Preview != nil:
+	case d.Have.Record.Preview != nil:
 		return errs.Conflictf("the stack %s is a preview, whose data goes with its branch", d.Stack)
-	case d.have.Record.IsClosed():
+	case d.Have.Record.IsClosed():
 		return errs.Conflictf("the stack %s is an isolated copy, which has no backups", d.Stack)
 	}
 
@@ -50,8 +57,8 @@ func (d *draft) keep(live *cluster.Revision) error {
 		return err
 	}
 
-	record := *d.have.Record
-	d.have.Record = &record
+	record := *d.Have.Record
+	d.Have.Record = &record
 	for _, source := range sources {
 		k, err := d.newKeeping(source)
 		if err != nil {
@@ -59,8 +66,9 @@ func (d *draft) keep(live *cluster.Revision) error {
 		}
 
 		d.keeps, record.Settings.Kept = append(d.keeps, k), withKept(record.Settings.Kept, k.path)
-		for i := range d.have.LayerDatabases {
-			k.order(&d.have.LayerDatabases[i])
+		d.Kept = append(d.Kept, k.String())
+		for i := range d.Have.LayerDatabases {
+			k.order(&d.Have.LayerDatabases[i])
 		}
 	}
 	if len(record.Settings.Kept) > cluster.MaxKeptPaths {
@@ -68,11 +76,11 @@ func (d *draft) keep(live *cluster.Revision) error {
 	}
 
 	// A job gets the volume with its next run, and a write would begin one.
-	d.revision.Order.Only = slices.DeleteFunc(plan.KeepPaths(d.have.Specs(), &record), func(name string) bool {
-		spec := &d.have.Service(name).Spec
+	d.Revision.Order.Only = slices.DeleteFunc(plan.KeepPaths(d.Have.Specs(), &record), func(name string) bool {
+		spec := &d.Have.Service(name).Spec
 		return cluster.Job(spec) && !readiness.Scheduled(spec)
 	})
-	if len(d.revision.Order.Only) == 0 {
+	if len(d.Revision.Order.Only) == 0 {
 		return errs.NotFoundf("no container of %s has a database outside of its volumes", cmp.Or(strings.Join(d.Body.Services, ", "), "the stack "+d.Stack))
 	}
 
@@ -80,15 +88,15 @@ func (d *draft) keep(live *cluster.Revision) error {
 }
 
 // sourcesToKeep returns the database that fills each new volume.
-func (d *draft) sourcesToKeep() (sources []store.DatabaseOn, _ error) {
-	named, err := plan.Restarted(d.have, d.Stack, d.Body.Services)
+func (d *keeper) sourcesToKeep() (sources []store.DatabaseOn, _ error) {
+	named, err := plan.Restarted(d.Have, d.Stack, d.Body.Services)
 	if err != nil {
 		return nil, err
 	}
 
-	specs := d.have.Specs()
-	plan.KeepPaths(specs, d.have.Record)
-	all := slices.DeleteFunc(store.LayerDatabases(d.v), func(x store.DatabaseOn) bool {
+	specs := d.Have.Specs()
+	plan.KeepPaths(specs, d.Have.Record)
+	all := slices.DeleteFunc(store.LayerDatabases(d.View), func(x store.DatabaseOn) bool {
 		at := slices.IndexFunc(specs, func(spec *swarm.ServiceSpec) bool { return spec.Name == x.Service })
 		return at < 0 || cluster.KeepsPath(specs[at], x.Path) && x.Volume == ""
 	})
@@ -133,13 +141,13 @@ func filter[T any](all []T, keep func(T) bool) []T {
 }
 
 // shareVolume reports whether two databases would get the same volume. The files of a server are never shared.
-func (d *draft) shareVolume(a, b store.DatabaseOn) bool {
-	sameProgram := a.Shareable() && cluster.SameImage(&d.have.Service(a.Service).Spec, &d.have.Service(b.Service).Spec)
+func (d *keeper) shareVolume(a, b store.DatabaseOn) bool {
+	sameProgram := a.Shareable() && cluster.SameImage(&d.Have.Service(a.Service).Spec, &d.Have.Service(b.Service).Spec)
 	return a.Path == b.Path && (a.Service == b.Service || sameProgram)
 }
 
 // checkSource returns an error unless exactly one database could fill a volume, and can do so now.
-func (d *draft) checkSource(rivals []store.DatabaseOn) error {
+func (d *keeper) checkSource(rivals []store.DatabaseOn) error {
 	const unchanged = "nothing was changed, because "
 
 	var lines string
@@ -155,7 +163,7 @@ func (d *draft) checkSource(rivals []store.DatabaseOn) error {
 	}
 
 	first := rivals[0]
-	s := d.v.ServiceByName(first.Service)
+	s := d.View.ServiceByName(first.Service)
 	r := s.Spec.Mode.Replicated
 	hasSeveral := r != nil && r.Replicas != nil && *r.Replicas > 1 || s.Options().Scale.Highest > 1
 	choose := fmt.Sprintf("'skep stack keep --from CONTAINER %s'", d.Stack)
@@ -178,17 +186,17 @@ func (d *draft) checkSource(rivals []store.DatabaseOn) error {
 }
 
 // newKeeping chooses the services and the volume for a database.
-func (d *draft) newKeeping(source store.DatabaseOn) (keeping, error) {
-	owner := d.v.ServiceByName(source.Service)
-	if users := usersOfJobsImage(d.v, owner); cluster.Job(owner.Spec) && len(users) > 0 {
-		hasSite := func(s *cluster.Service) bool { return d.v.Routes()[s.ID] != nil }
+func (d *keeper) newKeeping(source store.DatabaseOn) (keeping, error) {
+	owner := d.View.ServiceByName(source.Service)
+	if users := usersOfJobsImage(d.View, owner); cluster.Job(owner.Spec) && len(users) > 0 {
+		hasSite := func(s *cluster.Service) bool { return d.View.Routes()[s.ID] != nil }
 		owner = users[max(0, slices.IndexFunc(users, hasSite))]
 	}
 
 	k := keeping{source: source, path: cluster.KeptPath{
 		ServiceRef: plan.RefTo(owner.Spec), Path: source.Path, IsFile: source.IsFile, Shared: source.Shareable(),
 	}}
-	for _, s := range d.have.Services {
+	for _, s := range d.Have.Services {
 		isOther := s.ID != owner.ID && (cluster.SameImage(&s.Spec, owner.Spec) && k.path.Shared || s.Spec.Name == source.Service)
 		if isOther && len(k.path.Others) < cluster.MaxKeptPaths {
 			k.path.Others = append(k.path.Others, s.Spec.Name)
@@ -206,14 +214,14 @@ func (d *draft) newKeeping(source store.DatabaseOn) (keeping, error) {
 	return k, errs.Conflictf("nothing was changed, because the volume %s exists already: remove or rename it", k.path.Volume)
 }
 
-func (d *draft) volumeIsTaken(name string) bool {
-	for _, spec := range d.have.Specs() {
-		if slices.Contains(writtenVolumes(spec), name) {
+func (d *keeper) volumeIsTaken(name string) bool {
+	for _, spec := range d.Have.Specs() {
+		if slices.Contains(cluster.WrittenVolumes(spec), name) {
 			return true
 		}
 	}
 
-	return d.v.LocalVolume(name) != nil || slices.ContainsFunc(d.keeps, func(k keeping) bool { return k.path.Volume == name })
+	return d.View.LocalVolume(name) != nil || slices.ContainsFunc(d.keeps, func(k keeping) bool { return k.path.Volume == name })
 }
 
 // withKept returns the kept paths of a stack with a new one, which replaces one of its service at the same path.
@@ -233,20 +241,20 @@ func (k keeping) String() string {
 }
 
 // storeKept stores the settings of a draft with Keep, and the orders that fill their volumes.
-func (d *draft) storeKept(l *Ledger) error {
+func (d *keeper) storeKept(l *revisions.Ledger) error {
 	for _, k := range d.keeps {
 		isSource := func(x store.DatabaseOn) bool {
 			return x.Container == k.source.Container && x.Path == k.source.Path && x.Volume == ""
 		}
-		if l.v.LocalVolume(k.path.Volume) != nil || !slices.ContainsFunc(store.LayerDatabases(l.v), isSource) {
+		if l.View.LocalVolume(k.path.Volume) != nil || !slices.ContainsFunc(store.LayerDatabases(l.View), isSource) {
 			return errs.Conflictf("nothing was changed, because %s has changed meanwhile", k.source.LayerDatabase)
 		}
 
 		l.Stack.Settings.Kept = withKept(l.Stack.Settings.Kept, k.path)
-		l.write(store.PutVolume(&cluster.LocalVolume{Name: k.path.Volume, Home: k.source.Node.ID, Service: k.path.Service, Kept: true, Awaited: true}))
+		l.Write(store.PutVolume(&cluster.LocalVolume{Name: k.path.Volume, Home: k.source.Node.ID, Service: k.path.Service, Kept: true, Awaited: true}))
 	}
 
-	l.write(store.EditLayerDatabases(l.v, func(x *cluster.LayerDatabase) {
+	l.Write(store.EditLayerDatabases(l.View, func(x *cluster.LayerDatabase) {
 		for _, k := range d.keeps {
 			k.order(x)
 		}

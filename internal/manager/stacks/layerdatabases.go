@@ -3,7 +3,6 @@ package stacks
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -46,7 +45,7 @@ func (k layerDatabases) refresh(ctx context.Context, stack string, rights *clust
 	}
 
 	v, tasks := k.calls.Store.View(), map[string][]string{} // by node
-	for _, s := range ownServices(v, stack, rights) {
+	for _, s := range store.OwnServices(v, stack, rights) {
 		for _, t := range v.TasksOf(s.ID) {
 			if n := v.Node(t.NodeID); t.Status.ContainerID != "" && n.Up() {
 				tasks[n.ID] = append(tasks[n.ID], t.ID)
@@ -68,21 +67,16 @@ func (k layerDatabases) refresh(ctx context.Context, stack string, rights *clust
 
 // report stores the databases of a node, and returns its orders. Package dispatch calls it on the leader.
 func (k layerDatabases) report(ctx context.Context, r nodeapi.DatabaseReport) (orders []nodeapi.DatabaseOrder, _ error) {
-	err := k.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+	err := k.calls.Upsert(ctx, func(v store.View) ([]store.Change, error) {
 		n := v.Node(r.NodeID)
 		if n == nil {
 			return nil, errs.NotFoundf("node %s not found", r.NodeID)
 		}
 
 		var changes []store.Change
-		if changes, orders = recordDatabases(v, n, r.Databases); len(changes) == 0 {
-			return nil, errUnchanged
-		}
+		changes, orders = recordDatabases(v, n, r.Databases)
 		return changes, nil
 	})
-	if errors.Is(err, errUnchanged) {
-		err = nil
-	}
 
 	return orders, err
 }
@@ -134,7 +128,7 @@ func recordDatabases(v store.View, n *cluster.Node, report []nodeapi.ReportedDat
 		orders = append(orders, order)
 	}
 
-	if !sameJSON(all, n.Databases) {
+	if !store.Equal(all, n.Databases) {
 		next := *n
 		next.Databases = all
 		changes = append(changes, store.Nodes.Update(&next))
@@ -145,7 +139,7 @@ func recordDatabases(v store.View, n *cluster.Node, report []nodeapi.ReportedDat
 
 // identify returns a reported database as it is stored, and whether it is. A node speaks only for its own tasks.
 func identify(v store.View, n *cluster.Node, d cluster.LayerDatabase) (_ cluster.LayerDatabase, matters bool) {
-	d.Err = sanitize.Shorten(sanitize.Line(d.Err), maxWarning)
+	d.Err = sanitize.Shorten(sanitize.Line(d.Err), maxError)
 
 	at := slices.IndexFunc(n.Databases, func(old cluster.LayerDatabase) bool { return old.Container == d.Container && old.Path == d.Path })
 	if at >= 0 {
@@ -190,7 +184,7 @@ func usersOfJobsImage(v store.View, job *cluster.Service) []*cluster.Service {
 		return nil
 	}
 
-	return slices.DeleteFunc(ownServices(v, stack, nil), func(s *cluster.Service) bool {
+	return slices.DeleteFunc(store.OwnServices(v, stack, nil), func(s *cluster.Service) bool {
 		return cluster.Job(s.Spec) || readiness.Scheduled(s.Spec) || !cluster.SameImage(s.Spec, job.Spec)
 	})
 }
@@ -233,28 +227,6 @@ func volumeLabels(v store.View, service string) map[string]string {
 	}
 
 	return all
-}
-
-// releaseDatabases gives up the databases whose loss a revision has accepted, once it has replaced their containers and serves.
-func releaseDatabases(l *Ledger, r *cluster.Revision) {
-	l.write(store.EditLayerDatabases(l.v, func(d *cluster.LayerDatabase) {
-		t := l.v.Task(d.Task)
-		replaced := t == nil || !t.Active() || l.v.Service(t.ServiceID) == nil
-		accepted := slices.ContainsFunc(r.Accepted, cluster.Risk{Code: cluster.DataInContainer, Subject: d.Subject()}.Is)
-
-		if accepted && replaced && d.Stack == r.Stack && d.Volume == "" && owns(r.Order.Rights, labelsOf(l.v, *d)) {
-			d.Released = true
-		}
-	})...)
-}
-
-// labelsOf returns the labels of a database's service. Of one that is gone, only that of the stack is known.
-func labelsOf(v store.View, d cluster.LayerDatabase) map[string]string {
-	if s := v.ServiceByName(d.Service); s != nil {
-		return s.Spec.Labels
-	}
-
-	return map[string]string{cluster.LabelStack: d.Stack}
 }
 
 // databaseWarnings says what the removal of a stack does to the databases in its containers.

@@ -55,7 +55,7 @@ func (m maintainer) begin(ctx context.Context, c cluster.StackCall[skepapi.Maint
 
 	err := Edit(ctx, m.calls, c.Stack, func(_ store.View, s *cluster.Stack) error {
 		if s.Removing {
-			return errRemoving(s)
+			return s.ErrRemoving()
 		}
 
 		next := cluster.Maintenance{Since: time.Now().UTC(), Who: c.Who}
@@ -128,7 +128,7 @@ func (m maintainer) end(ctx context.Context, c cluster.StackCall[struct{}]) (ske
 // checkMaintainer returns an error if a stack is not a client's, or does not exist. It asks for no seal, since maintenance
 // runs nothing with an admin's rights.
 func checkMaintainer(v store.View, stack string, rights *cluster.ClientRights) error {
-	exists := store.Stacks.Get(v, stack) != nil || len(servicesOf(v, stack)) > 0
+	exists := store.Stacks.Get(v, stack) != nil || len(store.ServicesOf(v, stack)) > 0
 	if !exists || !rights.HasStack(stack) {
 		return errs.NotFoundf("stack %.255s not found", stack)
 	}
@@ -149,7 +149,7 @@ func maintenanceStatus(v store.View, stack string) skepapi.MaintenanceStatus {
 		}
 	}
 
-	for _, s := range servicesOf(v, stack) {
+	for _, s := range store.ServicesOf(v, stack) {
 		for _, port := range s.Ports {
 			status.Ports = append(status.Ports, fmt.Sprintf("%d/%s (%s)", port.PublishedPort, port.Protocol, s.Spec.Name))
 		}
@@ -164,7 +164,7 @@ func maintenanceStatus(v store.View, stack string) skepapi.MaintenanceStatus {
 
 // sitesOf returns the services of a stack that the gateway serves.
 func sitesOf(v store.View, stack string) []*cluster.Service {
-	return slices.DeleteFunc(servicesOf(v, stack), func(s *cluster.Service) bool {
+	return slices.DeleteFunc(store.ServicesOf(v, stack), func(s *cluster.Service) bool {
 		routes := v.Routes()[s.ID]
 		return v.Gateway() == nil || routes == nil || len(routes.Routes)+len(routes.Upstreams) == 0
 	})

@@ -3,7 +3,6 @@ package stacks
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -12,14 +11,18 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
 )
 
-// maxKeptVolumes limits skepapi.PurgeRequest.KeptVolumes.
-const maxKeptVolumes = 1000
+// maxKeptVolumes limits skepapi.PurgeRequest.KeptVolumes, and maxName each of their names.
+const maxKeptVolumes, maxName = 1000, 255
+
+// maxError limits the text of an error in the state.
+const maxError = 1000
 
 // Purge has the leader back up the values of a stack, and then remove all of it but its backups. Package gitdeploy carries
 // out the removal, as for a stack that has expired.
@@ -36,7 +39,7 @@ func (a *API) purge(ctx context.Context, c cluster.StackCall[skepapi.PurgeReques
 		return planPurge(a.calls.Store.View(), c)
 	}
 
-	err = editRecord(ctx, a.calls, func(v store.View) ([]store.Change, error) {
+	err = a.calls.Upsert(ctx, func(v store.View) ([]store.Change, error) {
 		if plan, err = planPurge(v, c); err != nil {
 			return nil, err
 		}
@@ -45,10 +48,10 @@ func (a *API) purge(ctx context.Context, c cluster.StackCall[skepapi.PurgeReques
 				"add one with 'skep backup target add', or give them up with --no-backup", c.Stack)
 		}
 
-		l := NewLedger(time.Now(), v, c.Stack)
+		l := revisions.NewLedger(time.Now(), v, c.Stack)
 		if l.Stack.Purge.Active() { // the client only waits for the next attempt
 			if l.Stack.RemovalErr == "" {
-				return nil, errUnchanged
+				return nil, nil
 			}
 			l.Stack.RemovalErr = ""
 			return l.Changes(), nil
@@ -58,7 +61,7 @@ func (a *API) purge(ctx context.Context, c cluster.StackCall[skepapi.PurgeReques
 		if plan.Target != "" {
 			plan.Backup = ident.New()
 			purge.Backup = plan.Backup
-			l.write(store.Backups.Create(&cluster.Backup{
+			l.Write(store.Backups.Create(&cluster.Backup{
 				ID: plan.Backup, Kind: cluster.BackupSwarm, Target: plan.Target, Repository: cluster.SwarmRepository,
 				State: cluster.BackupPending, Requested: l.Now, Purged: c.Stack,
 			}))
@@ -67,9 +70,6 @@ func (a *API) purge(ctx context.Context, c cluster.StackCall[skepapi.PurgeReques
 
 		return l.Changes(), nil
 	})
-	if errors.Is(err, errUnchanged) {
-		err = nil
-	}
 
 	return plan, err
 }
@@ -87,8 +87,8 @@ func planPurge(v store.View, c cluster.StackCall[skepapi.PurgeRequest]) (plan sk
 	case s.Preview != nil:
 		return plan, errs.Conflictf("the stack %s is a preview of %s, and goes with its branch", s.Name, s.Preview.Of)
 	case s.Removing && !s.Purge.Active():
-		return plan, errRemoving(s)
-	case store.Stacks.Get(v, s.Name) == nil && !hasObjects(v, s.Name):
+		return plan, s.ErrRemoving()
+	case store.Stacks.Get(v, s.Name) == nil && !store.HasObjects(v, s.Name):
 		return plan, errs.NotFoundf("nothing found in stack: %s", s.Name)
 	}
 	if err := checkUnshared(v, s.Name); err != nil {
@@ -125,36 +125,9 @@ func writableTarget(v store.View) string {
 	return ""
 }
 
-func hasObjects(v store.View, stack string) bool {
-	return store.Occupied(v, stack) || len(objectNames(v, stack)) > 0
-}
-
-// objectNames returns the kinds and names of the networks, secrets and configs of a stack, by their ids.
-func objectNames(v store.View, stack string) map[string]string {
-	names := map[string]string{}
-
-	for _, n := range v.Networks() {
-		if n.Spec.Labels[cluster.LabelStack] == stack && !n.PendingDelete {
-			names[n.ID] = "network " + n.Spec.Name
-		}
-	}
-	for _, s := range store.Secrets.List(v) {
-		if s.Spec.Labels[cluster.LabelStack] == stack {
-			names[s.ID] = "secret " + s.Spec.Name
-		}
-	}
-	for _, c := range store.Configs.List(v) {
-		if c.Spec.Labels[cluster.LabelStack] == stack {
-			names[c.ID] = "config " + c.Spec.Name
-		}
-	}
-
-	return names
-}
-
 // checkUnshared returns an error if a service outside of a stack uses one of its objects. The removal would stop there.
 func checkUnshared(v store.View, stack string) error {
-	names := objectNames(v, stack)
+	names := store.ObjectNames(v, stack)
 
 	for _, s := range v.Services() {
 		if s.HookOf != nil || s.Spec.Labels[cluster.LabelStack] == stack {
@@ -189,14 +162,14 @@ func (l removal) advancePurge() {
 	}
 
 	failure := ""
-	switch b := store.Backups.Get(l.v, s.Purge.Backup); {
-	case l.v.Cluster().RestoredAt.After(s.Purge.Since): // that backup has the request, and may have been restored to undo it
+	switch b := store.Backups.Get(l.View, s.Purge.Backup); {
+	case l.View.Cluster().RestoredAt.After(s.Purge.Since): // that backup has the request, and may have been restored to undo it
 		failure = "the swarm was restored from a backup"
 	case s.Purge.Backup == "", b != nil && b.Stored(): // the state is also stored if an image cannot be
 	case b == nil:
 		failure = "the backup of its values was cancelled"
 	case b.Over():
-		failure = "the backup of its values has failed: " + sanitize.Shorten(sanitize.Line(b.Err), maxWarning)
+		failure = "the backup of its values has failed: " + sanitize.Shorten(sanitize.Line(b.Err), maxError)
 	default:
 		return
 	}

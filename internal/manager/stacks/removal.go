@@ -3,12 +3,12 @@ package stacks
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -36,14 +36,14 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 		inventory.Warnings = append(inventory.Warnings, databaseWarnings(a.calls.Store.View(), c.Stack)...)
 	}
 
-	err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
+	err := a.calls.Upsert(ctx, func(v store.View) ([]store.Change, error) {
 		if store.Stacks.Get(v, c.Stack) == nil {
-			return nil, errUnchanged
+			return nil, nil
 		}
 
-		l := removal{NewLedger(time.Now(), v, c.Stack)}
-		hasServices := len(servicesOf(v, c.Stack)) > 0
-		switch trusted := checkClient(c.Rights, l.Stack, "stop its deploys") == nil; {
+		l := removal{revisions.NewLedger(time.Now(), v, c.Stack)}
+		hasServices := len(store.ServicesOf(v, c.Stack)) > 0
+		switch trusted := l.Stack.CheckClient(c.Rights, "stop its deploys") == nil; {
 		case trusted && hasServices:
 			l.halt()
 		case trusted, !hasServices && l.lostServices():
@@ -51,17 +51,11 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 		}
 
 		if c.Body.Volumes {
-			l.write(store.EditLayerDatabases(v, func(d *cluster.LayerDatabase) { d.Released = d.Released || d.Stack == c.Stack })...)
+			l.Write(store.EditLayerDatabases(v, func(d *cluster.LayerDatabase) { d.Released = d.Released || d.Stack == c.Stack })...)
 		}
 
-		if changes := l.Changes(); len(changes) > 0 {
-			return changes, nil
-		}
-		return nil, errUnchanged
+		return l.Changes(), nil
 	})
-	if errors.Is(err, errUnchanged) {
-		err = nil
-	}
 
 	return inventory, err
 }
@@ -152,11 +146,13 @@ func (a *API) removals(_ context.Context, c cluster.StackCall[struct{}]) ([]skep
 }
 
 // removal is the ledger of a stack that loses its services or is purged.
-type removal struct{ *Ledger }
+type removal struct{ *revisions.Ledger }
 
 // lostServices reports whether a stack without services has been removed, rather than not deployed yet.
 func (l removal) lostServices() bool {
-	lacksContent := func(r *cluster.Revision) bool { return r.ConfigID != "" && store.Configs.Get(l.v, r.ConfigID) == nil }
+	lacksContent := func(r *cluster.Revision) bool {
+		return r.ConfigID != "" && store.Configs.Get(l.View, r.ConfigID) == nil
+	}
 	if newest := l.History.Find(func(r *cluster.Revision) bool { return r.ConfigID != "" }); lacksContent(newest) {
 		return true
 	}
@@ -168,18 +164,14 @@ func (l removal) lostServices() bool {
 	return hadServices && !l.History.Current().Phase.UnderWay()
 }
 
-// halt pauses following, and ends the revisions that could still create a service. A restore ends with its content.
+// halt pauses following, and ends the revisions that could still create a service.
 func (l removal) halt() {
 	if f := l.Stack.Follow; f != nil && !f.Paused && !f.Draft {
 		l.Stack.Follow = new(*f)
 		l.Stack.Follow.Paused = true
 	}
 
-	l.cancelCommits("the stack was removed")
-	l.supersedeHeld(nil)
-	if r := l.History.Current(); r.Number != 0 && !restoring(r) {
-		l.supersede(l.Edit(r.Number), nil)
-	}
+	l.Halt("the stack was removed")
 }
 
 // markRemoved halts a stack without services, and frees its host names. A preview keeps its own, and returns with the next
@@ -195,7 +187,7 @@ func (l removal) markRemoved() {
 
 // takeBack ends the removal of a stack that gets services again. Its seal and its site keep the host names that are
 // still free, and it returns the others. Added names stay in the settings, and a plan skips those that are taken.
-func (l *Ledger) takeBack() (lost []string) {
+func (l removal) takeBack() (lost []string) {
 	s := l.Stack
 	if !s.Purge.Active() {
 		s.Purge = nil
@@ -205,10 +197,10 @@ func (l *Ledger) takeBack() (lost []string) {
 	}
 
 	before := ownHostNames(s)
-	free := seal.FreeHostNames(l.v, s.Name, before)
+	free := seal.FreeHostNames(l.View, s.Name, before)
 	isLost := func(name string) bool { return !slices.Contains(free, name) }
 
-	s.Values.Site = freeSite(l.v, s)
+	s.Values.Site = freeSite(l.View, s)
 	if s.Seal != nil {
 		kept := slices.DeleteFunc(slices.Clone(s.Seal.HostNames), isLost)
 
@@ -248,7 +240,7 @@ func planRemoval(now time.Time, v store.View, s *cluster.Stack, hasServices bool
 		return nil
 	}
 
-	l := removal{NewLedger(now, v, s.Name)}
+	l := removal{revisions.NewLedger(now, v, s.Name)}
 	switch {
 	case s.IsRemoved() && hasServices:
 		l.takeBack()

@@ -67,7 +67,7 @@ func (a *API) seal(ctx context.Context, r sealCall) (st skepapi.SealStatus, err 
 	// A task that is stopping does not get the limits. It is usually left from a deploy, and ends in a moment.
 	waitCtx, cancel := context.WithTimeout(ctx, stopWait)
 	defer cancel()
-	_ = poll.Until(waitCtx, minInterval, func() (bool, error) { // planSeal lists those that remain
+	_ = poll.Until(waitCtx, 100*time.Millisecond, func() (bool, error) { // planSeal lists those that remain
 		v := a.calls.Store.View()
 		return v.Seals()[r.Stack] != nil || len(stopping(v, r.Stack)) == 0, nil
 	})
@@ -86,7 +86,7 @@ func (a *API) seal(ctx context.Context, r sealCall) (st skepapi.SealStatus, err 
 		_, err = plan(store.View{})
 		return st, err
 	}
-	err = editRecord(ctx, a.calls, plan)
+	err = a.calls.Upsert(ctx, plan)
 	return st, err
 }
 
@@ -121,7 +121,7 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 	}
 	first := x.Seal == nil
 	draftOwnsSeal := first || x.Seal.ForDraft && x.Follow != nil && x.Follow.Draft
-	if x.Seal, err = changedSeal(cmp.Or(x.Seal, DefaultSeal(v)), r.SealRequest); err != nil {
+	if x.Seal, err = changedSeal(cmp.Or(x.Seal, seal.Default(v)), r.SealRequest); err != nil {
 		return st, nil, err
 	} else if x.Seal.Doors, err = changedDoors(v, x.Seal.Doors, r); err != nil {
 		return st, nil, err
@@ -147,7 +147,7 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 		x.Follow.PushersAreAdmins = false
 	}
 	st.Stack, st.Seal, st.Warnings = r.Stack, *x.Seal, sealWarnings(v, r.Stack, x.Seal)
-	changes = append(changes, putRecord(v, x))
+	changes = append(changes, store.PutStack(v, x))
 	if err := fork.Apply(v.Index()+1, store.Entry{Changes: changes}); err != nil {
 		return st, nil, err
 	}
@@ -163,21 +163,6 @@ func planSeal(fork *store.Store, r sealCall, connections nodeapi.Connections, no
 		return st, nil, errs.Invalidf("nothing was changed, because this does not fit the seal of the stack %s:%s%s", r.Stack, seal.List(found), advice)
 	}
 	return st, append(changes, store.ConfineGrants(v, fork.View().Seals())...), nil
-}
-
-// DefaultSeal returns a seal that leaves a quarter of the smallest node to others.
-func DefaultSeal(v store.View) *cluster.Seal {
-	var memory, cpus []int64
-	for _, n := range v.Nodes() {
-		if d := n.Description; d != nil && d.Resources.MemoryBytes > 0 && d.Resources.NanoCPUs > 0 {
-			memory, cpus = append(memory, d.Resources.MemoryBytes), append(cpus, d.Resources.NanoCPUs)
-		}
-	}
-	if len(memory) == 0 {
-		return &cluster.Seal{}
-	}
-	const mebibyte = 1 << 20
-	return &cluster.Seal{Memory: slices.Min(memory) / 4 * 3 / mebibyte * mebibyte, NanoCPUs: slices.Min(cpus) / 4 * 3}
 }
 
 func changedSeal(old *cluster.Seal, r skepapi.SealRequest) (*cluster.Seal, error) {
@@ -210,14 +195,10 @@ func changeList[T comparable](list *[]T, add, remove []T) error {
 	return nil
 }
 
-func servicesOf(v store.View, stack string) []*cluster.Service {
-	return slices.DeleteFunc(slices.Clone(v.Services()), func(s *cluster.Service) bool { return s.Spec.Labels[cluster.LabelStack] != stack })
-}
-
 // imagesOf returns the images that the services of a stack have, or can roll back to.
 func imagesOf(v store.View, stack string) []string {
 	images := map[string]bool{}
-	own := servicesOf(v, stack)
+	own := store.ServicesOf(v, stack)
 	for _, s := range v.Services() {
 		isHook := s.HookOf != nil && slices.Contains(own, v.Service(s.HookOf.Service)) // the job of a failed one stays
 		if !isHook && !slices.Contains(own, s) {
@@ -242,7 +223,7 @@ func replaceTasks(v store.View, stack string, seals cluster.Seals, outdated func
 		}
 		return spec
 	}
-	for _, s := range servicesOf(v, stack) {
+	for _, s := range store.ServicesOf(v, stack) {
 		scheduled := slot.ScheduleIn(s.Spec) != nil
 		replace := !cluster.Job(s.Spec) && !scheduled && slices.ContainsFunc(v.TasksOf(s.ID), outdated)
 		// A change of its networks would make a service that has ended run again.

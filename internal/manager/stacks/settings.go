@@ -9,7 +9,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/plan"
-	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
@@ -45,7 +44,7 @@ func hostNameStatus(v store.View, record *cluster.Stack, rights *cluster.ClientR
 	var specs []*swarm.ServiceSpec
 	var served []labels.HostPath
 	holders := map[string]string{}
-	for _, s := range ownServices(v, record.Name, rights) {
+	for _, s := range store.OwnServices(v, record.Name, rights) {
 		specs = append(specs, s.Spec)
 		for _, claim := range plan.ClaimsIn(s.Spec) {
 			served, holders[claim.String()] = append(served, claim), s.Spec.Name
@@ -105,7 +104,7 @@ func (a *API) SetSettings(ctx context.Context, c cluster.StackCall[skepapi.Setti
 }
 
 func (a *API) setSettings(ctx context.Context, c cluster.StackCall[skepapi.SettingsChange]) (skepapi.StackSettings, error) {
-	err := editRecord(ctx, a.calls, func(v store.View) ([]store.Change, error) {
+	err := a.calls.Upsert(ctx, func(v store.View) ([]store.Change, error) {
 		record, err := RecordOf(v, c.Stack)
 		if err != nil {
 			return nil, err
@@ -119,7 +118,7 @@ func (a *API) setSettings(ctx context.Context, c cluster.StackCall[skepapi.Setti
 			return nil, err
 		}
 
-		return append([]store.Change{putRecord(v, record)}, e.changes()...), nil
+		return append([]store.Change{store.PutStack(v, record)}, e.changes()...), nil
 	})
 	if err != nil {
 		return skepapi.StackSettings{}, err
@@ -130,7 +129,7 @@ func (a *API) setSettings(ctx context.Context, c cluster.StackCall[skepapi.Setti
 
 // checkSettable returns an error if a client cannot change the host names of a stack now.
 func checkSettable(v store.View, record *cluster.Stack, rights *cluster.ClientRights) error {
-	if err := checkClient(rights, record, "change its host names"); err != nil {
+	if err := record.CheckClient(rights, "change its host names"); err != nil {
 		return err
 	}
 
@@ -138,7 +137,7 @@ func checkSettable(v store.View, record *cluster.Stack, rights *cluster.ClientRi
 	case record.Preview != nil:
 		return errs.Conflictf("the stack %s is a preview, which gets its host name from its branch", record.Name)
 	case record.Ending():
-		return errRemoving(record)
+		return record.ErrRemoving()
 	}
 
 	return nil
@@ -146,13 +145,13 @@ func checkSettable(v store.View, record *cluster.Stack, rights *cluster.ClientRi
 
 // editValues is Edit for a change of the values. If that is one of the stack's own host name, it also writes the services.
 func (a *API) editValues(ctx context.Context, name string, rights *cluster.ClientRights, f func(store.View, *cluster.Stack) error) error {
-	return editRecord(ctx, a.calls, func(v store.View) ([]store.Change, error) {
+	return a.calls.Upsert(ctx, func(v store.View) ([]store.Change, error) {
 		record, err := RecordOf(v, name)
 		if err != nil {
 			return nil, err
 		}
 		if record.Purge.Active() { // its backup would lack the change
-			return nil, errRemoving(record)
+			return nil, record.ErrRemoving()
 		}
 
 		former := record.Values.Site.HostName
@@ -162,7 +161,7 @@ func (a *API) editValues(ctx context.Context, name string, rights *cluster.Clien
 
 		services := a.serveOwnName(v, record, former, rights)
 
-		return append([]store.Change{putRecord(v, record)}, services...), nil
+		return append([]store.Change{store.PutStack(v, record)}, services...), nil
 	})
 }
 
@@ -193,25 +192,6 @@ func (a *API) serveOwnName(v store.View, record *cluster.Stack, former string, r
 	return e.changes()
 }
 
-// deployedService returns a service as the last revision that has it wants it, with the values that run. It returns
-// nil if no revision has it.
-func (a *API) deployedService(v store.View, record *cluster.Stack, name string) *compose.Service {
-	for _, r := range slices.Backward(store.History(v, record.Name)) {
-		config := store.Configs.Get(v, r.ConfigID)
-		editing := r.Phase.UnderWay() && r.Order != nil && r.Order.Edit != nil // its content has the change by hand already
-		if config == nil || !r.Applied || editing {
-			continue
-		}
-
-		if s := a.contents.get(config).Service(name); s != nil {
-			alone := &compose.Stack{Name: record.Name, Services: []compose.Service{*s}}
-			return &revision.Bind(alone, record.Running, &revision.State{}).Services[0]
-		}
-	}
-
-	return nil
-}
-
 // keepSettings implements control.Services.KeepSettings. It stores the host names and replicas of a service that a
 // revision has deployed, unless they are for its files to say.
 func (a *API) keepSettings(v store.View, old, next *swarm.ServiceSpec, rollback bool) ([]store.Change, error) {
@@ -220,7 +200,7 @@ func (a *API) keepSettings(v store.View, old, next *swarm.ServiceSpec, rollback 
 		return nil, nil
 	}
 
-	deployed := a.deployedService(v, stored, old.Name)
+	deployed := a.DeployedService(v, stored, old.Name)
 	if deployed == nil {
 		return nil, nil
 	}
@@ -232,7 +212,7 @@ func (a *API) keepSettings(v store.View, old, next *swarm.ServiceSpec, rollback 
 	switch count := len(record.Settings.HostNames); {
 	case count > cluster.MaxAddedHostNames && count > len(stored.Settings.HostNames):
 		return nil, errTooManyNames
-	case sameJSON(record.Settings, stored.Settings):
+	case store.Equal(record.Settings, stored.Settings):
 		return nil, nil
 	}
 
@@ -242,7 +222,7 @@ func (a *API) keepSettings(v store.View, old, next *swarm.ServiceSpec, rollback 
 // keepReplicas stores a changed number of replicas.
 func keepReplicas(settings *cluster.StackSettings, deployed *compose.Service, old, next *swarm.ServiceSpec) {
 	replicas := cmp.Or(next.Mode.Replicated, &swarm.ReplicatedService{}).Replicas
-	if replicas == nil || sameJSON(old.Mode, next.Mode) || !plan.Scalable(deployed) || next.Labels[labels.Scale] != "" {
+	if replicas == nil || store.Equal(old.Mode, next.Mode) || !plan.Scalable(deployed) || next.Labels[labels.Scale] != "" {
 		return
 	}
 

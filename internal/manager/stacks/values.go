@@ -1,6 +1,7 @@
 package stacks
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -38,7 +39,7 @@ func (a *API) values(_ context.Context, c cluster.StackCall[skepapi.ValuesQuery]
 		in.DefaultHost, in.NoDefaultHost = offeredHost(v, c)
 	}
 	if s.Preview != nil || !c.Body.Previews {
-		in.Pending, in.Deployed = a.pendingValues(v, s, in.StackValues)
+		in.Pending, in.Deployed = a.PendingValues(v, s, in.StackValues)
 	}
 
 	in.Foreign = foreignVariables(in.StackValues, s.Seal != nil, c)
@@ -92,7 +93,7 @@ func (a *API) SetValues(ctx context.Context, c cluster.StackCall[skepapi.ValuesC
 
 func (a *API) setValues(ctx context.Context, c cluster.StackCall[skepapi.ValuesChange]) (struct{}, error) {
 	return struct{}{}, a.editValues(ctx, c.Stack, c.Rights, func(v store.View, s *cluster.Stack) (err error) {
-		if err := checkClient(c.Rights, s, "set its values"); err != nil {
+		if err := s.CheckClient(c.Rights, "set its values"); err != nil {
 			return err
 		}
 		switch onlyGenerates := reflect.DeepEqual(c.Body, skepapi.ValuesChange{Generate: c.Body.Generate}) && len(c.Body.Generate) > 0; {
@@ -137,4 +138,16 @@ func withGenerated(c cluster.StackCall[skepapi.ValuesChange], stored cluster.Sta
 		}
 	}
 	return c
+}
+
+// ValuesChanged reports whether the stored variables or secrets of a stack differ from those that run.
+func ValuesChanged(v store.View, s *cluster.Stack) bool {
+	stored, running := inputOf(v, s), s.Running
+	for key, secret := range running.Secrets {
+		if !bytes.Equal(secret.Data, stored.Secrets[key]) {
+			return true
+		}
+	}
+
+	return !maps.Equal(stored.AllVariables(), running.AllVariables())
 }

@@ -30,6 +30,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/rollout"
 	"github.com/skep-dev/skep/internal/manager/services/schedule"
 	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/raftlog"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
@@ -104,7 +105,11 @@ func (w *world) elect() {
 	w.depose = func() { cancel(); running.Wait() }
 
 	for _, run := range []func(context.Context) error{
-		(&stacks.Loop{API: w.stacks, Store: w.Store, Propose: w.Propose, Problems: w.source.List, Health: w.source.Health, Log: quiet}).Run,
+		(&stacks.Loop{Store: w.Store, Propose: w.Propose, Log: quiet}).Run,
+		(&revisions.Loop{
+			API: w.stacks.API, Store: w.Store, Propose: w.Propose, Problems: w.source.List, Health: w.source.Health,
+			Log: quiet,
+		}).Run,
 		(&allocate.Loop{Store: w.Store, Propose: w.Propose, Log: quiet}).Run,
 		(&replicas.Loop{Store: w.Store, Propose: w.Propose, NewID: w.NewID, Log: quiet}).Run,
 		(&schedule.Loop{Store: w.Store, Propose: w.Propose, NewID: w.NewID, Log: quiet}).Run,
@@ -152,7 +157,7 @@ func (w *world) runTasks(now time.Time) (todo reconcile.Todo, _ time.Time) {
 
 func imageOf(s *cluster.Service) string { return s.Spec.TaskTemplate.ContainerSpec.Image }
 
-// permit is a stacks.Permit that allows everything, if it is asked with the rights of the client.
+// permit is a revisions.Permit that allows everything, if it is asked with the rights of the client.
 func (w *world) permit(_ context.Context, as cluster.Submitter, _ *skepapi.Proposal) error {
 	if !reflect.DeepEqual(as.Rights, w.rights) {
 		w.t.Errorf("a write is checked as %+v, and the client has the rights %+v", as, w.rights)
@@ -161,7 +166,7 @@ func (w *world) permit(_ context.Context, as cluster.Submitter, _ *skepapi.Propo
 	return nil
 }
 
-// Counts implements stacks.Gateways.
+// Counts implements revisions.Gateways.
 func (w *world) Counts(_ string, from, to time.Time) cluster.RequestCounts {
 	n := uint64(max(0, to.Sub(from).Minutes()) * float64(w.perMinute.Load()))
 	c := cluster.RequestCounts{Requests: n, Failed: n * w.failingPercent.Load() / 100}
@@ -173,7 +178,7 @@ func (w *world) Counts(_ string, from, to time.Time) cluster.RequestCounts {
 	return c
 }
 
-// CheckSite implements stacks.Gateways.
+// CheckSite implements revisions.Gateways.
 func (w *world) CheckSite(_ context.Context, serviceID string) (gateways.Answer, error) {
 	answer := gateways.Answer{URL: "https://shop.test/", Visit: feed.Visit{End: feed.VisitComplete, Status: int(w.status.Load())}}
 	if imageOf(w.View().Service(serviceID)) == "web:1" {
@@ -190,12 +195,12 @@ func (w *world) CheckSite(_ context.Context, serviceID string) (gateways.Answer,
 	return answer, nil
 }
 
-// Baseline implements stacks.Gateways.
+// Baseline implements revisions.Gateways.
 func (w *world) Baseline(serviceID string, deploy time.Time) cluster.RequestCounts {
 	return w.Counts(serviceID, deploy.Add(-skepapi.RequestHistory), deploy)
 }
 
-// LastGrade implements stacks.Gateways.
+// LastGrade implements revisions.Gateways.
 func (*world) LastGrade(store.View, string) gateways.Grade { return gateways.Works }
 
 // service returns the spec of a service of the stack. Its labels are KEY=VALUE.

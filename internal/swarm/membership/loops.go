@@ -20,6 +20,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/services/replicas"
 	"github.com/skep-dev/skep/internal/manager/services/rollout"
 	"github.com/skep-dev/skep/internal/manager/services/schedule"
+	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/stacks/copies"
 	"github.com/skep-dev/skep/internal/manager/state/leader"
 	"github.com/skep-dev/skep/internal/manager/volumes/backup"
 	"github.com/skep-dev/skep/internal/manager/volumes/clustervolumes"
@@ -54,7 +56,9 @@ func (mgr *manager) loops() []leader.Loop {
 		mgr.moves.Run,
 		mgr.standbys.Run,
 		mgr.images.Run,
-		mgr.stackLoop(backups).Run,
+		(&stacks.Loop{Store: st, Propose: propose, Log: log}).Run,
+		mgr.revisionLoop(backups).Run,
+		(&copies.Loop{API: mgr.stacks.api.Copies, Store: st, Propose: propose, Health: mgr.m.cfg.Health, Log: log}).Run,
 		mgr.stacks.gitLoop.Run,
 		backups.Run,
 		(&reboot.Loop{Store: st, Propose: propose, NodeID: mgr.m.id.Peer().NodeID, Problems: mgr.problems().List, Log: log}).Run,

@@ -21,8 +21,8 @@ import (
 	"github.com/skep-dev/skep/internal/manager/alerts/notify"
 	"github.com/skep-dev/skep/internal/manager/services/follow"
 	"github.com/skep-dev/skep/internal/manager/services/hooks"
-	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/stacks/gitdeploy"
+	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/volumes/clustervolumes"
 	"github.com/skep-dev/skep/internal/nodeapi"
@@ -89,7 +89,7 @@ type Config struct {
 	// ListBranches polls repositories. If it is nil, git.List does.
 	ListBranches func(context.Context, cluster.GitAccess) (git.Branches, error)
 	// Permit checks what the leader writes for the client of a revision.
-	Permit stacks.Permit
+	Permit revisions.Permit
 	// CopyFiles is that of stacks.Config.
 	CopyFiles func(ctx context.Context, ref, stack string) (string, error)
 	// Tail reads the logs of commands around updates that have failed. Optional.

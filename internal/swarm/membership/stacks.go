@@ -11,6 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/stacks"
 	"github.com/skep-dev/skep/internal/manager/stacks/gitdeploy"
+	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/backup"
 )
@@ -85,9 +86,10 @@ func (n *Node) Stacks() (*stacks.API, error) {
 	return mgr.stacks.api, nil
 }
 
-func (mgr *manager) stackLoop(backups *backup.Loop) *stacks.Loop {
-	return &stacks.Loop{
-		API: mgr.stacks.api, Store: mgr.store, Propose: mgr.raft.Propose, Volumes: mgr.data, Tail: mgr.m.cfg.Tail, Problems: mgr.problems().List,
+func (mgr *manager) revisionLoop(backups *backup.Loop) *revisions.Loop {
+	return &revisions.Loop{
+		API: mgr.stacks.api.API, Store: mgr.store, Propose: mgr.raft.Propose, Volumes: mgr.data,
+		Tail: mgr.m.cfg.Tail, Problems: mgr.problems().List,
 		LoadDump: backups.LoadCopy, Health: mgr.m.cfg.Health, Log: mgr.m.cfg.Log,
 	}
 }

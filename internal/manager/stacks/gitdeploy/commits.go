@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -53,7 +54,7 @@ func (a *API) deployCommit(ctx context.Context, c cluster.StackCall[skepapi.Comm
 			return nil, err
 		}
 
-		l := stacks.NewLedger(time.Now(), v, c.Stack)
+		l := revisions.NewLedger(time.Now(), v, c.Stack)
 		if commit == "" && isDraft(l.Stack) { // the request names no commit, so the next poll deploys the branch
 			endDraft(l.Stack)
 			l.Stack.AskedBy = c.Who
@@ -61,7 +62,7 @@ func (a *API) deployCommit(ctx context.Context, c cluster.StackCall[skepapi.Comm
 		}
 
 		r := cluster.Revision{Cause: cluster.ByCommit, Who: c.Who, Build: &cluster.Build{ID: a.loop.NewID()}}
-		if commit == "" && l.ValuesChanged() {
+		if commit == "" && stacks.ValuesChanged(v, l.Stack) {
 			r.Cause = cluster.ByValues
 		}
 		r.Commit = cluster.Commit{ID: cmp.Or(commit, l.History.WantedCommit()), Branch: sourceOf(v, l.Stack).Branch}

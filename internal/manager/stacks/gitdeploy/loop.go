@@ -11,7 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/git"
 	"github.com/skep-dev/skep/internal/git/forge"
-	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -182,7 +182,7 @@ func (l *Loop) edit(ctx context.Context, stack string, f func(store.View, *clust
 // editBuild lets f change the revision of a build, and writes it with other changes. It reports whether it has written.
 func (l *Loop) editBuild(ctx context.Context, stack, id string, f func(*cluster.Revision, time.Time), with ...store.Change) bool {
 	return l.edit(ctx, stack, func(v store.View, _ *cluster.Stack) []store.Change {
-		ledger := stacks.NewLedger(time.Now(), v, stack)
+		ledger := revisions.NewLedger(time.Now(), v, stack)
 		r := withBuild(ledger.History, id)
 		if r.Number == 0 {
 			return nil

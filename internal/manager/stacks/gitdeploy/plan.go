@@ -11,7 +11,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/git"
-	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
@@ -27,13 +27,13 @@ const (
 	minRetry, maxRetry = 30 * time.Second, time.Hour
 )
 
-// suspended reports whether stacks must stay as a backup or the previous release had them.
+// suspended reports whether stacks must stay as a backup had them.
 func suspended(v store.View) bool {
 	c := v.Cluster()
-	return c == nil || c.Drill || c.Recovery != nil || !stacks.HasRevisions(v)
+	return c == nil || c.Drill || c.Recovery != nil
 }
 
-var errSuspended = errs.Conflictf("the swarm is a drill, or is being restored or upgraded, and deploys no commits")
+var errSuspended = errs.Conflictf("the swarm is a drill or is being restored, and deploys no commits")
 
 // poll is the answer of a repository.
 type poll struct {
@@ -48,7 +48,7 @@ type poll struct {
 }
 
 // queueHead adds the revision of the commit that a branch has. A followed tag counts as a branch.
-func (p poll) queueHead(l *stacks.Ledger, branch string) {
+func (p poll) queueHead(l *revisions.Ledger, branch string) {
 	commit := cluster.Commit{ID: p.Commits[branch], Branch: branch}
 	if commit.ID == "" {
 		commit.ID, commit.Ref = p.Tags[branch], branch
@@ -60,7 +60,7 @@ func (p poll) queueHead(l *stacks.Ledger, branch string) {
 
 // retry repeats the newest commit if it has failed for an outage of the repository or a registry, its pause is over, and
 // nobody has deployed since.
-func (p poll) retry(l *stacks.Ledger) {
+func (p poll) retry(l *revisions.Ledger) {
 	r := l.History.Find(func(r *cluster.Revision) bool {
 		return r.Cause != cluster.ByAutoRollback && r.Cause != cluster.ByRestart
 	})
@@ -79,7 +79,7 @@ func (p poll) retry(l *stacks.Ledger) {
 // plan returns the changes of a followed stack and its previews. An answer without the followed branch counts as an
 // error, since it may come from an empty or wrong repository, and an error changes no stack.
 func (p poll) plan(v store.View, stack string) (changes []store.Change) {
-	l := stacks.NewLedger(p.now, v, stack)
+	l := revisions.NewLedger(p.now, v, stack)
 	s, f := l.Stack, *l.Stack.Follow
 	p.recovered, f.KeyRefused = f.Err != "", errdefs.IsPermissionDenied(p.err)
 	s.Follow, f.Polled, f.Err, f.Branch = &f, true, "", cmp.Or(f.Branch, p.Default)
@@ -151,7 +151,7 @@ func plan(v store.View, now time.Time) (todo reconcile.Todo, again time.Time) {
 
 	slices.SortStableFunc(waiting, func(a, b *cluster.Revision) int { return a.Began().Compare(b.Began()) })
 	for _, r := range waiting {
-		l := stacks.NewLedger(now, v, r.Stack)
+		l := revisions.NewLedger(now, v, r.Stack)
 		if preview := l.Stack.Preview != nil; free[preview] > 0 {
 			free[preview]--
 			l.Edit(r.Number).Enter(cluster.Building, now)

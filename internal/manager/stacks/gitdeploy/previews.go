@@ -13,7 +13,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
-	"github.com/skep-dev/skep/internal/manager/stacks"
+	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/stacks/seal"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -78,7 +78,7 @@ func previewed(f *cluster.StackFollow, branch string) bool {
 // previewOf returns the record for a branch. Of production's seal it has only the images and registries, and so none of
 // the private addresses at which production's databases may be.
 func previewOf(v store.View, of *cluster.Stack, spec cluster.PreviewSpec, branch string) *cluster.Stack {
-	name, limits := cluster.PreviewName(of.Name, branch), cmp.Or(of.Seal, stacks.DefaultSeal(v))
+	name, limits := cluster.PreviewName(of.Name, branch), cmp.Or(of.Seal, seal.Default(v))
 	host := name + "." + spec.Domain
 	return &cluster.Stack{
 		Name: name, Preview: &cluster.StackPreview{Of: of.Name, Branch: branch, HostName: host, Login: spec.Login},
@@ -101,7 +101,7 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 		if old.Preview == nil || old.Preview.Of != of.Name {
 			continue
 		}
-		l, branch := stacks.NewLedger(p.now, v, old.Name), old.Preview.Branch
+		l, branch := revisions.NewLedger(p.now, v, old.Name), old.Preview.Branch
 		s := l.Stack
 		has[branch] = true
 		if s.Removing = s.Removing || p.Commits[branch] == "" || !previewed(f, branch) || room == 0 || s.Name == displaced; !s.Removing {
@@ -125,7 +125,7 @@ func (p poll) planPreviews(v store.View, of *cluster.Stack) (changes []store.Cha
 		} else if err := p.fits(store.Stacks.Create(s)); err != nil {
 			skipped = append(skipped, fmt.Sprintf("%s: %.300v", branch, err))
 		} else {
-			l := stacks.NewLedger(p.now, v, s.Name)
+			l := revisions.NewLedger(p.now, v, s.Name)
 			l.Stack = s
 			p.queueHead(l, branch)
 			room, changes = room-1, append(changes, l.Changes()...)
@@ -192,7 +192,7 @@ func (p poll) displaced(v store.View, of *cluster.Stack) (name string) {
 
 // updatePreview gives the ledger of a preview the settings of want and the commit of its branch. It returns the changes of
 // services that get another login, which must not wait for a deploy that may fail.
-func (p poll) updatePreview(v store.View, l *stacks.Ledger, want *cluster.Stack) (changes []store.Change) {
+func (p poll) updatePreview(v store.View, l *revisions.Ledger, want *cluster.Stack) (changes []store.Change) {
 	s := l.Stack
 	if p.Commits[s.Preview.Branch] != s.Head || *want.Preview != *s.Preview {
 		p.queueHead(l, s.Preview.Branch)

@@ -115,3 +115,18 @@ func (a *audit) limits() {
 		check(u.nanoCPUs/1e9, float64(seal.NanoCPUs)/1e9, number, "CPUs reserved", ": reserve less, or have an admin raise --cpus of its seal")
 	}
 }
+
+// Default returns a seal that leaves a quarter of the smallest node to others.
+func Default(v store.View) *cluster.Seal {
+	var memory, cpus []int64
+	for _, n := range v.Nodes() {
+		if d := n.Description; d != nil && d.Resources.MemoryBytes > 0 && d.Resources.NanoCPUs > 0 {
+			memory, cpus = append(memory, d.Resources.MemoryBytes), append(cpus, d.Resources.NanoCPUs)
+		}
+	}
+	if len(memory) == 0 {
+		return &cluster.Seal{}
+	}
+	const mebibyte = 1 << 20
+	return &cluster.Seal{Memory: slices.Min(memory) / 4 * 3 / mebibyte * mebibyte, NanoCPUs: slices.Min(cpus) / 4 * 3}
+}
