@@ -2,11 +2,9 @@ package revisions
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -153,7 +151,7 @@ func loadDumps(s *step) bool {
 			load.Done = true
 		}
 
-		s.services[load.Service] = serviceStatus{failure: status.failure, explain: status.explain}
+		s.services[load.Service] = serviceStatus{failure: status.failure, why: status.why}
 	}
 
 	return true
@@ -162,33 +160,4 @@ func loadDumps(s *step) bool {
 // isLoading reports whether a service of a revision runs, and has yet to get its dump.
 func isLoading(r *cluster.Revision, services map[string]serviceStatus) bool {
 	return r.Copy != nil && slices.ContainsFunc(r.Copy.Loads, func(load cluster.CopyLoad) bool { return !load.Done && services[load.Service].started })
-}
-
-func (d *driver) makeTemporary(ctx context.Context, r *cluster.Revision) {
-	if err := d.API.Copies.SubmitTemporary(ctx, r); err != nil {
-		d.noteFailure(fmt.Errorf("the data of %s cannot be prepared: %w", r.Copy.From, err), false)
-		return
-	}
-
-	d.failingSince = time.Time{}
-}
-
-// beginLoad loads a dump in the background.
-func (d *driver) beginLoad(ctx context.Context, op loadDump) func(*cluster.Revision) {
-	set := func(result loadResult) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.loads[op.Backup] = result
-	}
-
-	set(loadResult{})
-	d.checks.Go(func() {
-		output, err := d.LoadDump(ctx, op.serviceID, op.Backup)
-		set(loadResult{ended: true, err: err, output: output})
-		d.wake()
-	})
-
-	return func(r *cluster.Revision) {
-		r.Copy.Loads[slices.IndexFunc(r.Copy.Loads, func(load cluster.CopyLoad) bool { return load.Backup == op.Backup })].Begun = true
-	}
 }

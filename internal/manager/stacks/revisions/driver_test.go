@@ -35,7 +35,7 @@ func TestACommitDoesNotStallWhileItsDataMoves(t *testing.T) {
 		s.Write(store.Configs.Create(&cluster.Config{ID: "content", Spec: &spec}))
 		s.AddRevision(cluster.Revision{Stack: "shop", ConfigID: "content", Applied: true, Build: &cluster.Build{}, Order: &cluster.Order{}}, cluster.Starting)
 
-		d := &driver{Loop: &Loop{API: &API{}}, observer: newObserver(t.Context(), nil), active: time.Now()}
+		d := &driver{Loop: &Loop{API: &API{}}, observer: newObserver(t.Context()), active: time.Now()}
 		l := NewLedger(d.active.Add(time.Hour), s.View(), "shop")
 		r := l.History.Current()
 		if stalled := (&step{Ledger: l, facts: d.facts(l, r), r: r}).stalled(); stalled == moves {

@@ -47,11 +47,12 @@ func (applyStep) isOperation() {}
 func (backUp) isOperation()    {}
 func (checkSite) isOperation() {}
 
-// facts are what the leader knows of a revision besides the store.
+// facts are what the leader knows of a revision besides the store. The driver gathers them before each step.
 type facts struct {
 	// content is nil for a restart without one, and if it has been removed.
 	content *revision.Content
-	// state returns what the revision's client sees of the stack, and costs enough to be asked for only when needed.
+	// state returns what the revision's client sees of the stack. It is computed from the ledger when it is
+	// first needed.
 	state func() *plan.State
 	// services has those that the revision has written or does not change, and sites their checks. Both are by name.
 	services map[string]serviceStatus
@@ -63,10 +64,18 @@ type facts struct {
 	// since is when this leader first saw the revision, and active when that last had a reason to take long.
 	since, active time.Time
 
-	// tail returns the last lines of a task's log, or "".
-	tail     func(task string) string
-	gateways Gateways
-	problems func() []skepapi.ProblemStatus
+	// traffic has that of the stack's sites, by the ids of their services. It is empty while services are written.
+	traffic map[string]siteTraffic
+	// problems are those of the swarm. They are known only in the phase cluster.Monitoring.
+	problems []skepapi.ProblemStatus
+}
+
+// siteTraffic is what the gateways have seen of a site.
+type siteTraffic struct {
+	grade gateways.Grade
+	// baseline has the requests of the hour before the revision, and periods those of its monitoring so far.
+	baseline cluster.RequestCounts
+	periods  []cluster.RequestCounts
 }
 
 // step is one decision about a revision. Its methods are pure: they change only the ledger and the list of operations.
@@ -231,7 +240,7 @@ func (s *step) apply(p *plan.Plan) {
 		}
 
 		isSite := s.View.Routes()[x.ID] != nil
-		if x.Verb == skepapi.Keep && isSite && s.gateways.LastGrade(s.View, x.ID) == gateways.Works {
+		if x.Verb == skepapi.Keep && isSite && s.traffic[x.ID].grade == gateways.Works {
 			order.Working = append(order.Working, x.Name)
 		}
 	}
@@ -253,10 +262,8 @@ func (s *step) apply(p *plan.Plan) {
 func (s *step) former(x plan.Step) cluster.FormerService {
 	live := s.service(x.Name)
 	if live == nil && x.TakesNameOf != "" {
-		return cluster.FormerService{
-			New: true, Grade: int(s.gateways.LastGrade(s.View, x.TakesNameOf)),
-			Baseline: s.gateways.Baseline(x.TakesNameOf, s.Now),
-		}
+		site := s.traffic[x.TakesNameOf]
+		return cluster.FormerService{New: true, Grade: int(site.grade), Baseline: site.baseline}
 	}
 	if live == nil {
 		return cluster.FormerService{New: true, Grade: int(gateways.Missing)}
@@ -264,7 +271,7 @@ func (s *step) former(x plan.Step) cluster.FormerService {
 
 	was := cluster.FormerService{
 		Image: cluster.ImageName(live.Spec), RegistryAuth: live.RegistryAuth, Volumes: cluster.WrittenVolumes(live.Spec),
-		Baseline: s.gateways.Baseline(live.ID, s.Now), Grade: int(gateways.Missing),
+		Baseline: s.traffic[live.ID].baseline, Grade: int(gateways.Missing),
 	}
 
 	switch {
@@ -272,7 +279,7 @@ func (s *step) former(x plan.Step) cluster.FormerService {
 	case maps.Equal(route.Labels(live.Spec.Labels), route.Labels(x.Service.Spec.Labels)): // each new task is compared with the old ones
 		was.Grade = int(gateways.Broken)
 	default:
-		was.Grade = int(max(gateways.Broken, s.gateways.LastGrade(s.View, live.ID)))
+		was.Grade = int(max(gateways.Broken, s.traffic[live.ID].grade))
 	}
 
 	return was

@@ -34,8 +34,8 @@ type serviceStatus struct {
 	migrates, busy bool
 	// failure is nil unless it will not run.
 	failure *cluster.Failure
-	// explain says why it does not serve.
-	explain func() cluster.Failure
+	// why says why it does not serve. It is empty until the revision is overdue.
+	why string
 }
 
 // satisfies reports whether the service meets the condition of a dependency on it.
@@ -51,12 +51,13 @@ func (s serviceStatus) satisfies(a compose.After) bool {
 type observer struct {
 	ctx     context.Context
 	v       store.View
-	tail    func(ctx context.Context, task string) string
 	tracker *readiness.Tracker
+	// overdue means that the revision may fail for its time, and then needs serviceStatus.why.
+	overdue bool
 }
 
-func newObserver(ctx context.Context, tail func(context.Context, string) string) *observer {
-	o := &observer{ctx: ctx, tail: tail}
+func newObserver(ctx context.Context) *observer {
+	o := &observer{ctx: ctx}
 	o.tracker = readiness.NewTracker(func(_ context.Context, s swarm.Service, present bool) ([]swarm.Task, error) {
 		return control.ShowTasks(o.v, s.ID, present), nil
 	})
@@ -108,7 +109,6 @@ func (o *observer) statusOf(r *cluster.Revision, stored *cluster.Service) servic
 		completed: st.Serves() && st.Wanted > 0,                                 // Serves is also true if no task is wanted
 		migrates:  st.Job && !st.Serves() || stored.Hook.Before(),
 		busy:      hookRuns || st.Job && st.Started > st.Serving || st.Reason == statustext.AwaitsMove,
-		explain:   func() cluster.Failure { return o.explain(s, stored, hookOutput) },
 	}
 
 	// The health check of an image shows only in a task that has started and does not serve.
@@ -116,7 +116,10 @@ func (o *observer) statusOf(r *cluster.Revision, stored *cluster.Service) servic
 	status.awaitsCheck = !st.Job && st.Wanted > 0 && !st.Serves() && (hasHealthCheck(stored.Spec) || checkedByImage)
 
 	if tracker.GivesUp(o.ctx, s) {
-		status.failure = new(status.explain())
+		status.failure = new(o.explain(s, stored, hookOutput))
+	}
+	if o.overdue && !status.serves {
+		status.why = o.explain(s, stored, hookOutput).Detail
 	}
 
 	return status
@@ -165,7 +168,7 @@ func (o *observer) show(r *cluster.Revision, stored *cluster.Service) (s swarm.S
 	return s, hookOutput
 }
 
-// explain returns the failure of a service that does not serve. What its tasks have printed goes to Output.
+// explain returns the failure of a service that does not serve. What its health check or hook has printed goes to Output.
 func (o *observer) explain(s swarm.Service, stored *cluster.Service, hookOutput string) cluster.Failure {
 	text, task := o.tracker.Explain(o.ctx, s)
 	st := o.tracker.State[s.Spec.Name]
@@ -207,21 +210,12 @@ func (o *observer) explain(s swarm.Service, stored *cluster.Service, hookOutput 
 		f.Detail, checkOutput = "service "+s.Spec.Name+" does not serve: a task waits for its data", task.Status.Err
 	}
 
-	for line := range strings.Lines(checkOutput + "\n" + hookOutput + "\n" + o.logOf(f.TaskID)) {
+	for line := range strings.Lines(checkOutput + "\n" + hookOutput) {
 		if line != "\n" {
 			f.Output += strings.TrimSuffix(strings.TrimPrefix(line, "  | "), "\n") + "\n"
 		}
 	}
 	return f
-}
-
-// logOf returns the last lines of a task's log, or "". task may be empty.
-func (o *observer) logOf(task string) string {
-	if task == "" || o.tail == nil {
-		return ""
-	}
-
-	return strings.ReplaceAll("\n"+o.tail(o.ctx, task), "\n  | ", "\n")[1:]
 }
 
 // crashes describes, for at most ten services, the last task that has failed since a revision began.

@@ -59,7 +59,7 @@ func (s *step) checkSites() bool {
 			f := cluster.Failure{Code: cluster.FailedCheck, Service: name, Detail: "service " + name + ": " + result.failure}
 			tasks := s.View.TasksOf(service.ID)
 			if at := slices.IndexFunc(tasks, func(t *cluster.Task) bool { return t.Active() && t.Status.Serving }); at >= 0 {
-				f.TaskID, f.Output = tasks[at].ID, s.tail(tasks[at].ID)
+				f.TaskID = tasks[at].ID
 			}
 
 			s.failWith(f)

@@ -303,7 +303,7 @@ func (s *step) failStalled(missing []string) {
 	lines := []string{fmt.Sprintf("the stack does not serve within %.0f minutes", readiness.DefaultTimeout.Minutes())}
 	for _, name := range missing {
 		if status, observed := s.services[name]; observed && !status.serves {
-			lines = append(lines, status.explain().Detail)
+			lines = append(lines, status.why)
 		}
 	}
 

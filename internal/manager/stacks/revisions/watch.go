@@ -56,7 +56,7 @@ func (s *step) beginWatch() {
 
 		// The requests of a site also show what a change of its database has done.
 		if !changed {
-			before.Baseline = s.gateways.Baseline(service.ID, r.Began())
+			before.Baseline = s.traffic[service.ID].baseline
 		}
 		if length > 0 || changed && service.Updating() {
 			order.Watched[name] = cluster.WatchedService{Version: slot.VersionOf(service.Spec), Baseline: before.Baseline}
@@ -80,12 +80,14 @@ func (s *step) watch() {
 		return
 	}
 
-	// A new leader has no counts from before its election.
+	// A new leader has no counts from before its election. The next step has those from the new start on.
 	if s.since.After(order.CalmSince) {
 		order.CalmSince = s.since
+		return
 	}
 	if s.nodeFails() && s.Now.Sub(order.CalmSince) >= reportEvery {
 		order.CalmSince = s.Now
+		return
 	}
 
 	open := false
@@ -187,7 +189,7 @@ func (s *step) newProblem() (oldest *skepapi.ProblemStatus) {
 		return nil
 	}
 
-	for _, p := range s.problems() {
+	for _, p := range s.problems {
 		_, changed := r.Order.Before[p.Name]
 		ofRelease := slices.Contains([]health.Kind{health.Replicas, health.Routes, health.Site, health.TaskHangs}, health.Kind(p.Condition))
 		if changed && ofRelease && p.Since.After(since) && (oldest == nil || p.Since.Before(oldest.Since)) {
@@ -200,7 +202,7 @@ func (s *step) newProblem() (oldest *skepapi.ProblemStatus) {
 
 // nodeFails reports whether a node, or the network between nodes, has a problem that makes requests fail whatever was deployed.
 func (s *step) nodeFails() bool {
-	return slices.ContainsFunc(s.problems(), func(p skepapi.ProblemStatus) bool {
+	return slices.ContainsFunc(s.problems, func(p skepapi.ProblemStatus) bool {
 		switch kind := health.Kind(p.Condition); {
 		case p.ServiceID != "" || p.Stack != "" || kind == health.DiskFilling:
 			return false
@@ -230,7 +232,7 @@ func (s *step) judgeRequests(service *cluster.Service) verdict {
 	}
 
 	end, before := start.Add(length), r.Order.Watched[name].Baseline
-	periods := Counts(s.gateways.Counts).periods(service.ID, from, min(s.Now.Sub(from), end.Sub(from)), length)
+	periods := s.traffic[service.ID].periods
 	after := sum(periods)
 	numbers := compare(before, after)
 
