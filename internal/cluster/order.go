@@ -46,12 +46,23 @@ type Order struct {
 	Overtakes []string `json:",omitempty"`
 	// Planned means that Revision.Writes is set.
 	Planned bool `json:",omitempty"`
+	// Schemas are those of the stack's databases before its migration. They are nil until the leader has tried to read
+	// them.
+	Schemas *Schemas `json:",omitempty"`
 	// Cleaned means that what is no longer needed has been removed.
 	Cleaned bool `json:",omitempty"`
 	// Watched has the services of the watch, by their names. Their requests count from CalmSince on, which is its start,
 	// or the last time at which a node was failing.
 	Watched   map[string]WatchedService `json:",omitempty"`
 	CalmSince time.Time                 `json:",omitzero"`
+}
+
+// Schemas describes the structure of the databases of a stack at one time.
+type Schemas struct {
+	// Servers has the kind of each database server, and Sums the checksum of its schema, by their services.
+	Servers, Sums map[string]string `json:",omitempty"`
+	// Err says why the schemas are not known. It is empty if they are.
+	Err string `json:",omitempty"`
 }
 
 // WatchedService is a service at the start of a watch.

@@ -189,7 +189,7 @@ var stayReasons = map[cluster.StayReason]string{
 	cluster.StaysEarlier:    "that service had failed before, and this revision has not changed it",
 	cluster.StaysFewClients: "only one or two clients have got these errors, and may have caused them",
 	cluster.StaysNewVolume:  "a service would lose what it has written to its new volume",
-	cluster.StaysMigrated:   "it has a hook or job that may have migrated data",
+	cluster.StaysMigrated:   "the former version may not fit the data, which a hook or job may have migrated",
 }
 
 func explainUndo(h cluster.History, undo *cluster.Revision) []string {

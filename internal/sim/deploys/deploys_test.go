@@ -130,9 +130,9 @@ func TestWhatAWatchDecides(t *testing.T) {
 		"a node was failing": {50, served, func(w *world, _ *swarm.ServiceSpec) {
 			w.SetNode("b", swarm.NodeStateDown, swarm.NodeAvailabilityActive)
 		}},
-		"not judged: a node":     {50, served, func(w *world, _ *swarm.ServiceSpec) { w.source.Health.Set(health.Path, "a to b", "VXLAN is blocked") }},
-		"may have migrated data": {50, failed, hook},
-		"its new volume":         {50, failed, func(_ *world, s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec = volumetest.Mounts("shop_data") }},
+		"not judged: a node": {50, served, func(w *world, _ *swarm.ServiceSpec) { w.source.Health.Set(health.Path, "a to b", "VXLAN is blocked") }},
+		"uses no PostgreSQL": {50, failed, hook},
+		"its new volume":     {50, failed, func(_ *world, s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec = volumetest.Mounts("shop_data") }},
 		"was rolled back": {50, failed, func(w *world, s *swarm.ServiceSpec) {
 			hook(w, s)
 			s.UpdateConfig = &swarm.UpdateConfig{FailureAction: swarm.UpdateFailureActionRollback}

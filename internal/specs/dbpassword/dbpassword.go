@@ -3,7 +3,7 @@
 //
 // The node puts a script before the image's entrypoint when it creates a task's container. The script is no part of the
 // service's spec, so it replaces no task, and is there whatever has caused the start. That of PostgreSQL also completes
-// an upgrade to another major version, whose other scripts are here too.
+// an upgrade to another major version, whose other scripts are here too, as are those that print a schema.
 package dbpassword
 
 import (

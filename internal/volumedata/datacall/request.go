@@ -101,6 +101,7 @@ const (
 	Identify  Op = "identify"   // returns the id of Image if it has not come from a registry
 	SaveImage Op = "save-image" // writes Image
 	LoadImage Op = "load-image" // reads that
+	Checksum  Op = "checksum"   // runs Command in Container, and returns the checksum of its output
 )
 
 // DumpFile is the name of the only file in the snapshot of a dump.
@@ -162,6 +163,8 @@ type Reply struct {
 	PeerLost bool `json:",omitempty"`
 	// Output is the end of the standard error of a failed Command.
 	Output string `json:",omitempty"`
+	// Sum is the result of Checksum.
+	Sum string `json:",omitempty"`
 	// Blank means that a dump is a compressed stream without content.
 	Blank bool `json:",omitempty"`
 

@@ -35,6 +35,7 @@ type driver struct {
 	since, active time.Time // see facts
 	failingSince  time.Time // of the writes; zero after one that has worked
 	refusal       error
+	schemas       *cluster.Schemas // see facts
 
 	checks sync.WaitGroup
 	woken  chan struct{} // a check or a load has ended; capacity 1

@@ -24,6 +24,7 @@ func (d *driver) facts(l *Ledger, r *cluster.Revision) facts {
 
 	if r.Phase == cluster.Monitoring {
 		f.problems = d.Problems(l.Now, l.View)
+		f.schemas, d.schemas = d.schemas, nil // they hold for one step
 		return f
 	}
 

@@ -66,6 +66,8 @@ type facts struct {
 
 	// traffic has that of the stack's sites, by the ids of their services. It is empty while services are written.
 	traffic map[string]siteTraffic
+	// schemas are the present ones. They are nil until a revision that serves worse has asked for them.
+	schemas *cluster.Schemas
 	// problems are those of the swarm. They are known only in the phase cluster.Monitoring.
 	problems []skepapi.ProblemStatus
 }

@@ -3,6 +3,7 @@ package revisions
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
 	"github.com/skep-dev/skep/internal/sanitize"
+	"github.com/skep-dev/skep/internal/specs/dbpassword"
 )
 
 // carryOut runs operations in their order, and records their results. It reports whether there were any.
@@ -29,6 +31,8 @@ func (d *driver) carryOut(ctx context.Context, v store.View, r *cluster.Revision
 			d.beginCheck(ctx, op)
 		case backUp:
 			result = d.backUp(ctx, op)
+		case readSchemas:
+			result = d.readSchemas(ctx, r, op)
 		case makeTemporary:
 			d.makeTemporary(ctx, r)
 		case loadDump:
@@ -142,5 +146,35 @@ func (d *driver) beginLoad(ctx context.Context, op loadDump) func(*cluster.Revis
 
 	return func(r *cluster.Revision) {
 		r.Copy.Loads[slices.IndexFunc(r.Copy.Loads, func(load cluster.CopyLoad) bool { return load.Backup == op.Backup })].Begun = true
+	}
+}
+
+// schemaTime is how long all databases of a stack have to print their schemas.
+const schemaTime = 15 * time.Second
+
+// readSchemas has the nodes read the schemas of the servers.
+func (d *driver) readSchemas(ctx context.Context, r *cluster.Revision, op readSchemas) func(*cluster.Revision) {
+	ctx, cancel := context.WithTimeout(ctx, schemaTime)
+	defer cancel()
+
+	schemas := &cluster.Schemas{Servers: op.servers, Sums: map[string]string{}}
+	for _, name := range slices.Sorted(maps.Keys(op.servers)) {
+		sum, err := d.Volumes.Checksum(ctx, name, dbpassword.SchemaCommand(op.servers[name]))
+		if err != nil {
+			schemas = &cluster.Schemas{Err: "the schema of " + name + " cannot be read: " + err.Error()}
+			break
+		}
+		schemas.Sums[name] = sum
+	}
+
+	if r.Phase == cluster.Monitoring {
+		d.schemas = schemas
+		return nil
+	}
+
+	return func(r *cluster.Revision) {
+		if r.Order != nil {
+			r.Order.Schemas = schemas
+		}
 	}
 }

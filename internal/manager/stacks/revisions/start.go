@@ -52,7 +52,7 @@ func (s *step) start() {
 	r.Waits = ""
 	s.releaseHolds(r, func(name string) bool { return !unwritten(r, name) })
 
-	if s.failsWithAService() || !s.write() {
+	if s.awaitsSchemas() || s.failsWithAService() || !s.write() {
 		return
 	}
 

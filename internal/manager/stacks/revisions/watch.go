@@ -162,8 +162,15 @@ func (s *step) failWatch(name, reason string, stays cluster.StayReason) {
 		spec := cmp.Or(s.content.Service(watched), &compose.Service{}).Spec
 		asked = asked || spec.UpdateConfig != nil && spec.UpdateConfig.FailureAction == swarm.UpdateFailureActionRollback
 	}
-	if r.Migrates && !asked {
-		f.Stays = cluster.StaysMigrated
+	if !asked {
+		effect, known := s.migrationEffect()
+		if !known {
+			return
+		}
+		if effect != "" {
+			f.Stays = cluster.StaysMigrated
+			f.Detail += "\n" + effect
+		}
 	}
 
 	for changed, before := range r.Order.Before {

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -62,6 +64,16 @@ func (s *Server) loadDump(ctx context.Context, req datacall.Request) (stderr str
 		return "", cmp.Or(context.Cause(ctx), errors.New("the load command did not read the whole dump"))
 	}
 	return "", nil
+}
+
+// checksum returns that of the output of a command.
+func (s *Server) checksum(ctx context.Context, req datacall.Request) (string, error) {
+	hash := sha256.New()
+	if _, err := s.runCommand(ctx, req, nil, hash); err != nil {
+		return "", err
+	}
+
+	return hex.EncodeToString(hash.Sum(nil)), nil
 }
 
 // runCommand runs the command of a request in its container. If the exit code is not 0, it also returns the end of the

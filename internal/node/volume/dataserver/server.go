@@ -197,6 +197,8 @@ func (s *Server) handle(ctx context.Context, req datacall.Request, in io.Reader,
 		reply, err = s.dumpStep(ctx, req)
 	case req.Op == datacall.Probe:
 		reply.Output, err = s.runCommand(ctx, req, nil, io.Discard)
+	case req.Op == datacall.Checksum:
+		reply.Sum, err = s.checksum(ctx, req)
 	case req.Op == datacall.Verify:
 		err = s.Restic.Open(req.Repository).Dump(ctx, req.Snapshot, datacall.DumpFile, io.Discard)
 	case req.Op == datacall.Load:
