@@ -19,8 +19,14 @@ type Alert struct {
 	Deliveries map[string]Delivery `json:",omitempty"`
 }
 
-// AlertRebooted is the Kind of the alert after unplanned reboots. It has ended when it begins, and has only one message.
-const AlertRebooted = "rebooted"
+// The kinds of the alerts that have ended when they begin, and have only one message.
+const (
+	AlertRebooted = "rebooted" // hosts have booted without a shutdown
+	AlertReplaced = "replaced" // a push has replaced a rollback or a promotion
+)
+
+// OneOff reports whether the alert is about an event, and so has only one message.
+func (a *Alert) OneOff() bool { return a.Kind == AlertRebooted || a.Kind == AlertReplaced }
 
 // Open reports whether the alert has not ended.
 func (a *Alert) Open() bool { return a.Ended.IsZero() }

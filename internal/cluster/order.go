@@ -44,6 +44,8 @@ type Order struct {
 	// Overtakes has the services for which it has another spec than the one that waits for a hook. That one is dropped
 	// when the hook ends.
 	Overtakes []string `json:",omitempty"`
+	// Early are the services that it has created before its backups, since the stack had been removed.
+	Early []string `json:",omitempty"`
 	// Planned means that Revision.Writes is set.
 	Planned bool `json:",omitempty"`
 	// Schemas are those of the stack's databases before its migration. They are nil until the leader has tried to read

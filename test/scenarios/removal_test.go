@@ -45,9 +45,7 @@ func TestNoCommitBringsARemovedStackBack(t *testing.T) {
 					s.t.Fatalf("the removed stacks are %+v, and the source is %+v", got, s.source().Follow)
 				}
 
-				s.Do("m1", "stack resume shop")
-				s.await(func(_, run *cluster.Revision) bool { return run.Phase == cluster.Blocked || run.Phase.Serves() })
-				s.Try("m1", "stack accept shop")
+				s.resume()
 				s.runs(3, 1, 3)
 				s.equal(removals(s.t, s.Fleet), []skepapi.RemovedStack{})
 			})

@@ -13,7 +13,6 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/dbpassword"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
@@ -234,32 +233,6 @@ func repositoryOf(spec *swarm.ServiceSpec) string {
 	}
 
 	return reference.FamiliarName(named)
-}
-
-// Unprotected returns a risk for each service that is created on a volume with data and has had backups, if the plan
-// migrates. No backup can be made without the service. hadBackups reports whether one with a name has any.
-// A stack that comes back with the migrations that it had is at no risk.
-func (p *Plan) Unprotected(hadBackups func(service string) bool) (risks []cluster.Risk) {
-	if !p.Migrates() || p.have.Record != nil && p.have.Record.Migrated == MigrationSum(p.Content.Stack) {
-		return nil
-	}
-
-	for _, s := range p.Steps {
-		if s.Verb != skepapi.Create || s.Service == nil || !hadBackups(s.Name) {
-			continue
-		}
-
-		mounted := func(v skepapi.NodeVolume) bool {
-			_, named := revision.MountOf(&s.Service.Spec, v.Name)
-			return named && revision.HoldsData(v)
-		}
-		if slices.ContainsFunc(p.have.Volumes, mounted) {
-			risks = append(risks, NoRestorePoint(s.Name, "it does not run yet, but its volume has data",
-				"Deploy it without the migration first"))
-		}
-	}
-
-	return risks
 }
 
 // NoRestorePoint returns the risk of a migration before which a service cannot be backed up.

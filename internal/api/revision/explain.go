@@ -86,7 +86,37 @@ func promotions(r *cluster.Revision) []string {
 	return []string{"promoted to " + strings.Join(targets, ", ")}
 }
 
+// Replacement says which rollback or promotion a pushed commit has replaced. It returns "" if there is none.
+func Replacement(h cluster.History, r *cluster.Revision) string {
+	chosen := h.Find(func(x *cluster.Revision) bool {
+		changesCode := x.Cause != cluster.ByRestart && x.Cause != cluster.ByValues && x.Cause != cluster.ByAutoRollback
+		return x.Number < r.Number && x.Applied && changesCode && x.RolledBackBy == 0
+	})
+
+	pushed := r.Cause == cluster.ByCommit && r.Who == ""
+	if !pushed || !r.Applied || r.RolledBackBy != 0 {
+		return ""
+	}
+
+	switch chosen.Cause {
+	case cluster.ByRollback:
+		return fmt.Sprintf("it has replaced the rollback to revision %d", chosen.BackTo)
+	case cluster.ByPromotion:
+		return fmt.Sprintf("it has replaced the promotion of %s %d", chosen.Promotes.Stack, chosen.Promotes.Number)
+	}
+
+	return ""
+}
+
 func facts(h cluster.History, r *cluster.Revision) []string {
+	if text := Replacement(h, r); text != "" {
+		return append(outcome(h, r), text)
+	}
+
+	return outcome(h, r)
+}
+
+func outcome(h cluster.History, r *cluster.Revision) []string {
 	switch {
 	case r.Failure != nil:
 		return explainFailure(h, r)

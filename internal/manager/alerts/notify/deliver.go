@@ -201,7 +201,7 @@ func recordDelivery(v store.View, r *cluster.Receiver, sent *cluster.Alert) []st
 // advance records that the message for the state from was delivered: after the firing message the receiver is
 // DeliveryTold, and after the resolved message its entry is removed.
 func advance(a *cluster.Alert, receiverID string, from cluster.Delivery) {
-	if from == cluster.DeliveryDue && a.Kind != cluster.AlertRebooted {
+	if from == cluster.DeliveryDue && !a.OneOff() {
 		a.Deliveries[receiverID] = cluster.DeliveryTold
 	} else {
 		delete(a.Deliveries, receiverID)

@@ -98,6 +98,9 @@ func (p *planner) plan(now time.Time, v store.View, found []problems.Found) (tod
 	if a := x.rebooted(); a != nil {
 		todo.Add(store.Alerts.Create(a))
 	}
+	for _, a := range x.pushes() {
+		todo.Add(store.Alerts.Create(a))
+	}
 	return append(todo, expire(now, v)...)
 }
 

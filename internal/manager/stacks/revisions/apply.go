@@ -47,7 +47,10 @@ func (d *driver) applyStep(ctx context.Context, v store.View, r *cluster.Revisio
 	}
 
 	return func(r *cluster.Revision) {
-		r.Writes[slices.IndexFunc(r.Writes, func(w cluster.ServiceWrite) bool { return w.Name == op.Name })].Done = true
+		// One of cluster.Order.Early comes before the writes are fixed.
+		if at := slices.IndexFunc(r.Writes, func(w cluster.ServiceWrite) bool { return w.Name == op.Name }); at >= 0 {
+			r.Writes[at].Done = true
+		}
 
 		// A route that refuses now may be completed by a later write, so those are reported after the last one.
 		for _, text := range warnings {

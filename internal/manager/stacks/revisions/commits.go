@@ -4,8 +4,11 @@ import (
 	"math"
 	"slices"
 
+	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // maxServed limits cluster.Stack.Served.
@@ -43,6 +46,21 @@ func (l *Ledger) Precedes(commit string) bool {
 	// The history does not show what has happened since the commit, so a migration is assumed if it is known from earlier.
 	// That does not hold for the head of the branch, which no version has followed.
 	return inHistory || commit != l.Stack.Head && slices.Contains(l.Stack.Served, shortCommit(commit))
+}
+
+// returnsToNewerData reports whether a removed stack comes back with a commit that has served, to data on which another
+// migration has run since. Its revisions are gone, so Ledger.Precedes cannot tell.
+func (d *Draft) returnsToNewerData(commit string) bool {
+	s := d.Ledger.Stack
+	if d.Ledger.History.Live().Number != 0 || !slices.Contains(s.Served, shortCommit(commit)) {
+		return false
+	}
+
+	hasData := slices.ContainsFunc(d.Have.Volumes, func(v skepapi.NodeVolume) bool {
+		return v.Labels[cluster.LabelStack] == s.Name && revision.HoldsData(v)
+	})
+
+	return hasData && s.Migrated != "" && s.Migrated != plan.MigrationSum(d.Content.Stack)
 }
 
 // noteServed adds the commit of a revision to those that have served, and forgets which values have failed and

@@ -3,6 +3,7 @@ package revisions
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -265,6 +266,11 @@ func (d *Draft) deploy(l *Ledger) error {
 		return errSuperseded
 	}
 	d.build, d.Revision.Older = built.Build.ID, l.Precedes(built.Commit.ID)
+	if d.returnsToNewerData(built.Commit.ID) {
+		d.Revision.Older = true
+		d.Notes = append(d.Notes, fmt.Sprintf("commit %.7s runs on data that another version has migrated since, "+
+			"before the stack was removed", built.Commit.ID))
+	}
 
 	return nil
 }

@@ -56,10 +56,14 @@ func (d *driver) observe(l *Ledger, r *cluster.Revision, content *revision.Conte
 	services := d.observer.observe(l.View, r, content)
 
 	// What has happened before the first write, or while a node was lost, is not the fault of the revision.
-	if !r.Applied || lostNode(l.Now, l.View, r) != nil {
+	written := r.Applied || len(r.Order.Early) > 0
+	if !written || lostNode(l.Now, l.View, r) != nil {
 		d.observer, d.active = newObserver(d.observer.ctx), l.Now
 	}
 
+	if !r.Applied {
+		d.active = l.Now
+	}
 	for _, status := range services {
 		if status.busy {
 			d.active = l.Now

@@ -200,6 +200,10 @@ func (s *step) awaitTurn() {
 		return
 	}
 
+	if s.awaitsDatabases(p) {
+		return
+	}
+
 	r.Order.Planned, r.Writes, r.Skipped, r.Migrates = true, p.ServiceWrites(), p.Skipped, p.Migrates()
 	r.Changes = clean(p.Summary())
 	for _, text := range p.Exceptions {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -28,6 +29,40 @@ func restorePoints(v store.View, p *plan.Plan) []cluster.RestorePoint {
 	}
 
 	return points
+}
+
+// awaitsDatabases starts the databases of a returning stack before its migration, and reports whether they have yet to
+// run. One that does not start fails the revision.
+func (s *step) awaitsDatabases(p *plan.Plan) bool {
+	r, early := s.r, p.EarlySteps()
+	for _, x := range early {
+		if !slices.Contains(r.Order.Early, x.Name) {
+			r.Order.Early = append(r.Order.Early, x.Name)
+		}
+	}
+
+	if len(early) > 0 {
+		for _, x := range slices.Concat(p.MissingObjects(), early) {
+			s.do(applyStep{x, p})
+		}
+		r.Waits = "its databases to start, for their backups"
+
+		return true
+	}
+
+	for _, name := range r.Order.Early {
+		switch status, observed := s.services[name]; {
+		case status.failure != nil:
+			s.failWith(*status.failure)
+			return true
+		case !observed, status.serves:
+		case s.Now.Sub(r.Entered(cluster.Waiting)) < readiness.DefaultTimeout:
+			r.Waits = "its databases to start, for their backups"
+			return true
+		}
+	}
+
+	return false
 }
 
 // backUp makes the restore points of a migration. It never lets the migration run without one, unless a user has
