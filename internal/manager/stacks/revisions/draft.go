@@ -71,6 +71,7 @@ func (d *Draft) FromGit() bool { return d.build != "" }
 func (a *API) newDraft(ctx context.Context, l *Ledger, c submission, fromSource Planner) (*Draft, error) {
 	s := c.Body
 	d := &Draft{StackCall: c, Ledger: l, View: l.View, Have: a.StateOf(l, c.Rights)}
+	a.addVisits(d.Have)
 	d.Revision = cluster.Revision{
 		Stack: c.Stack, Cause: s.Cause, Who: c.Who, Accepted: s.Accepted,
 		Order: &cluster.Order{Key: s.Key, Client: s.Client, Rights: c.Rights, OrderOptions: s.OrderOptions, Limit: s.Limit},

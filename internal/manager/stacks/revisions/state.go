@@ -84,7 +84,7 @@ func (a *API) StateOf(l *Ledger, rights *cluster.ClientRights) *plan.State {
 	s.LiveID = l.History.Live().ConfigID
 
 	for _, stored := range store.OwnServices(v, stack, rights) {
-		a.addService(s, v, stored)
+		addService(s, v, stored)
 	}
 	for _, job := range v.Services() {
 		if job.OneOff() && s.Tasks[job.HookOf.Service] != nil {
@@ -114,7 +114,7 @@ func (a *API) StateOf(l *Ledger, rights *cluster.ClientRights) *plan.State {
 }
 
 // addService adds a service with its tasks to a state.
-func (a *API) addService(s *plan.State, v store.View, stored *cluster.Service) {
+func addService(s *plan.State, v store.View, stored *cluster.Service) {
 	shown := control.ShowService(v, stored)
 	s.Services = append(s.Services, shown)
 	s.Tasks[stored.ID] = append([]swarm.Task{}, control.ShowTasks(v, stored.ID, false)...)
@@ -124,9 +124,14 @@ func (a *API) addService(s *plan.State, v store.View, stored *cluster.Service) {
 		present := control.ShowTasks(v, stored.ID, true)
 		s.FailedJobs[stored.ID], s.Ended[stored.ID] = readiness.JobFailed(shown, present), readiness.Of(shown, present).Ended > 0
 	}
+}
 
-	if a.Gateways.Counts(stored.ID, s.Now.Add(-skepapi.RequestHistory), s.Now).Requests > 0 {
-		s.Visited = append(s.Visited, shown.Spec.Name)
+// addVisits sets plan.State.Visited, which only the risks of a submission need.
+func (a *API) addVisits(have *plan.State) {
+	for _, s := range have.Services {
+		if a.Gateways.Counts(s.ID, have.Now.Add(-skepapi.RequestHistory), have.Now).Requests > 0 {
+			have.Visited = append(have.Visited, s.Spec.Name)
+		}
 	}
 }
 
