@@ -32,6 +32,7 @@ staticcheck() {
 lint() {
 	stage packages scripts/deps.sh lint
 	stage format scripts/lint.sh format
+	stage 'style of new lines' scripts/lint.sh style
 	stage shellcheck scripts/lint.sh scripts
 	stage JavaScript scripts/lint.sh javascript
 	stage Python scripts/lint.sh python
@@ -40,6 +41,7 @@ lint() {
 	stage vet vet
 	stage staticcheck staticcheck
 	stage 'tables of the benchmarks' go -C bench test ./...
+	stage 'tests of the style check' go -C test/tools test -count=1 ./...
 }
 
 # race tests the packages of the daemon and the gateway that start goroutines or have locks. It leaves those that link
