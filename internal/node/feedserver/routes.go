@@ -224,7 +224,7 @@ func (r *routes) next(w *watcher) feed.Update {
 			u.Removed = append(u.Removed, id)
 			continue
 		}
-		service := feed.Service{ID: id, Name: s.Name, Created: s.Created, Compiled: s.Compiled, Labels: s.Labels, Port: s.Port, Counted: s.Counted}
+		service := feed.Service{ID: id, Name: s.Name, Created: s.Created, Compiled: s.Compiled, Counted: s.Counted}
 		service.Interrupted, service.Stopped = s.Interrupted, s.Stopped
 		service.Lost = s.Lost
 		service.Maintenance = feed.Maintenance(s.Maintenance)
