@@ -95,8 +95,8 @@ func (records) HostNameObstacle(v store.View, s *cluster.Stack, rights *cluster.
 
 func (records) TakeBack(l *revisions.Ledger) []string { return removal{l}.takeBack() }
 
-func (r records) SearchDatabases(ctx context.Context, stack string, rights *cluster.ClientRights) {
-	r.databases.refresh(ctx, stack, rights)
+func (r records) SearchDatabases(ctx context.Context, stack string, rights *cluster.ClientRights) []string {
+	return r.databases.refresh(ctx, stack, rights)
 }
 
 func (records) Keep(d *revisions.Draft) error { return (&keeper{Draft: d}).plan() }

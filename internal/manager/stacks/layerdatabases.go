@@ -38,17 +38,20 @@ type layerDatabases struct {
 	askNode func(ctx context.Context, nodeID, kind string, req any) ([]byte, error)
 }
 
-// refresh has the nodes search the containers and volumes of a stack, so that the store has a database that is only seconds old.
-func (k layerDatabases) refresh(ctx context.Context, stack string, rights *cluster.ClientRights) {
+// refresh has the nodes search the containers and volumes of a stack, so that the store has a database that is only
+// seconds old. It returns a warning for each node that has not done that.
+func (k layerDatabases) refresh(ctx context.Context, stack string, rights *cluster.ClientRights) (warnings []string) {
 	if k.askNode == nil {
-		return
+		return nil
 	}
 
-	v, tasks := k.calls.Store.View(), map[string][]string{} // by node
+	v, tasks := k.calls.Store.View(), map[*cluster.Node][]string{}
 	for _, s := range store.OwnServices(v, stack, rights) {
 		for _, t := range v.TasksOf(s.ID) {
-			if n := v.Node(t.NodeID); t.Status.ContainerID != "" && n.Up() {
-				tasks[n.ID] = append(tasks[n.ID], t.ID)
+			n := v.Node(t.NodeID)
+			matters := n.Up() || n != nil && t.Active()
+			if t.Status.ContainerID != "" && matters {
+				tasks[n] = append(tasks[n], t.ID)
 			}
 		}
 	}
@@ -56,13 +59,24 @@ func (k layerDatabases) refresh(ctx context.Context, stack string, rights *clust
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 
+	var mu sync.Mutex // guards warnings
 	var asking sync.WaitGroup
-	for node, ids := range tasks {
+	for n, ids := range tasks {
 		asking.Go(func() {
-			_, _ = k.askNode(ctx, node, nodeapi.KindDatabases, nodeapi.DatabaseQuery{Tasks: ids}) // see searchTimeout
+			if _, err := k.askNode(ctx, n.ID, nodeapi.KindDatabases, nodeapi.DatabaseQuery{Tasks: ids}); err == nil {
+				return
+			}
+
+			mu.Lock()
+			defer mu.Unlock()
+			warnings = append(warnings, "node "+n.Hostname()+" has not said whether the stack has a new database "+
+				"outside of its volumes. If it finds one, it keeps that container: see 'skep status'")
 		})
 	}
 	asking.Wait()
+	slices.Sort(warnings)
+
+	return warnings
 }
 
 // report stores the databases of a node, and returns its orders. Package dispatch calls it on the leader.

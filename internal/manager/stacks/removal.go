@@ -26,14 +26,14 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 		return skepapi.StackInventory{}, nil
 	}
 
-	a.databases.refresh(ctx, c.Stack, c.Rights) // a node's report counts only while its tasks are known
+	unsearched := a.databases.refresh(ctx, c.Stack, c.Rights) // a node's report counts only while its tasks are known
 
 	inventory := inventoryOf(a.calls.Store.View(), c.Stack, c.Rights)
 	if c.Body.DryRun {
 		return inventory, nil
 	}
 	if !c.Body.Volumes {
-		inventory.Warnings = append(inventory.Warnings, databaseWarnings(a.calls.Store.View(), c.Stack)...)
+		inventory.Warnings = slices.Concat(inventory.Warnings, databaseWarnings(a.calls.Store.View(), c.Stack), unsearched)
 	}
 
 	err := a.calls.Upsert(ctx, func(v store.View) ([]store.Change, error) {

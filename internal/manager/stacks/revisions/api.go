@@ -28,8 +28,9 @@ type Records interface {
 	HostNameObstacle(store.View, *cluster.Stack, *cluster.ClientRights) plan.Obstacle
 	// TakeBack ends the removal of a stack, and returns the host names that it has lost meanwhile.
 	TakeBack(*Ledger) []string
-	// SearchDatabases has the nodes report the databases in the containers of a stack.
-	SearchDatabases(ctx context.Context, stack string, rights *cluster.ClientRights)
+	// SearchDatabases has the nodes report the databases in the containers of a stack, and returns a warning for
+	// each that has not.
+	SearchDatabases(ctx context.Context, stack string, rights *cluster.ClientRights) []string
 	// Keep completes a draft that moves such databases into volumes.
 	Keep(*Draft) error
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/api/plan"
+	"github.com/skep-dev/skep/internal/api/readiness"
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/manager/gateways"
@@ -316,9 +317,21 @@ func (s *step) check() {
 		s.Stack.Migrated = plan.MigrationSum(s.content.Stack)
 	}
 
+	s.warnOfUnplaced()
 	s.warnOfConflicts(r)
 	s.noteServed(r)
 	s.beginWatch()
+}
+
+// warnOfUnplaced names the global services that are ready only because no node suits them.
+func (s *step) warnOfUnplaced() {
+	for _, name := range wanted(s.r, s.content) {
+		service := s.service(name)
+		isGlobal := service.Spec.Mode.Global != nil || service.Spec.Mode.GlobalJob != nil
+		if isGlobal && !readiness.Scheduled(service.Spec) && len(s.View.TasksOf(service.ID)) == 0 {
+			warn(s.r, "service "+name+" has not run, since no node suits it")
+		}
+	}
 }
 
 // removeLate removes the services that had to stay until the rest had passed its check, and reports whether any is left.

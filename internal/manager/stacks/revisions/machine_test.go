@@ -262,6 +262,14 @@ func TestARevisionThatIsChecked(t *testing.T) {
 		"is monitored then":   {result(siteResult{ended: true}), "monitoring"},
 		"fails with the site": {result(siteResult{ended: true, failure: "500"}), "failed check; back to 1"},
 		"fails with a crash":  {func(s *scene) { s.written(serviceStatus{failure: crash}) }, "failed start; back to 1"},
+		"names a service that runs nowhere": {
+			func(s *scene) {
+				result(siteResult{ended: true})(s)
+				s.wanted[0].Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}}
+				s.live[0] = s.wanted[0]
+			},
+			"monitoring; service shop_web has not run, since no node suits it",
+		},
 		"is not monitored as the first": {
 			func(s *scene) {
 				result(siteResult{ended: true})(s)

@@ -183,7 +183,7 @@ func (s *scene) step() (string, []store.Change) {
 		words = append(words, describeOperation(op))
 	}
 
-	return strings.Join(slices.Concat(words, r.Remarks), "; "), l.Changes()
+	return strings.Join(slices.Concat(words, r.Warnings, r.Remarks), "; "), l.Changes()
 }
 
 func describeOperation(op operation) string {

@@ -45,7 +45,7 @@ func (a *API) SubmitWith(ctx context.Context, c submission, fromSource Planner) 
 		return skepapi.Plan{}, err
 	}
 
-	a.Records.SearchDatabases(ctx, c.Stack, c.Rights)
+	unsearched := a.Records.SearchDatabases(ctx, c.Stack, c.Rights)
 
 	l := NewLedger(time.Now(), a.calls.Store.View(), c.Stack)
 	if earlier := submitted(l.History, c.Body); earlier.Number != 0 {
@@ -55,6 +55,10 @@ func (a *API) SubmitWith(ctx context.Context, c submission, fromSource Planner) 
 	d, err := a.newDraft(ctx, l, c, fromSource)
 	if err != nil {
 		return skepapi.Plan{}, err
+	}
+
+	if d.plan.Changes() {
+		d.Notes = append(d.Notes, unsearched...)
 	}
 
 	answer := a.describe(d)

@@ -235,7 +235,7 @@ func (s *step) judgeRequests(service *cluster.Service) verdict {
 	r, length := s.r, watchTime(s.View, service)
 	name, start, from := service.Spec.Name, r.Entered(cluster.Monitoring), r.Order.CalmSince
 	if length == 0 || r.Order.Before[name].NewSite() {
-		return verdict{open: service.Updating() && s.Now.Sub(start) < defaultWatch}
+		return s.judgeUpdate(service)
 	}
 
 	end, before := start.Add(length), r.Order.Watched[name].Baseline
@@ -261,4 +261,16 @@ func (s *step) judgeRequests(service *cluster.Service) verdict {
 	}
 
 	return verdict{remark: "works as well as before: " + numbers}
+}
+
+// judgeUpdate waits for the end of the update of a service whose requests are not compared.
+func (s *step) judgeUpdate(service *cluster.Service) verdict {
+	switch {
+	case !service.Updating():
+		return verdict{}
+	case s.Now.Sub(s.r.Entered(cluster.Monitoring)) < defaultWatch:
+		return verdict{open: true}
+	}
+
+	return verdict{remark: "was not judged: its update has not ended"}
 }
