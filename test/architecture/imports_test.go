@@ -154,7 +154,7 @@ var packages = []importRule{
 	{"manager/images", []string{"api/revision", "cluster", "cluster/imageref", "manager/state/store", "manager/state/reconcile"},
 		"a control loop is a plan over the store; this one asks nodes which images they have"},
 	{"manager/alerts/problems", []string{"api/revision", "cluster", "manager/state/store", "manager/services/slot"}, "it only lists what is wrong"},
-	{"manager/alerts/notify", []string{"manager/alerts/problems", "manager/services/slot",
+	{"manager/alerts/notify", []string{"manager/alerts/problems", "manager/services/slot", "api/revision",
 		"manager/alerts/send", "cluster", "manager/state/store", "manager/state/reconcile"},
 		"a control loop is a plan over the store; this one reads conditions and sends messages"},
 	{"manager/alerts/timeline", []string{"api/revision", "manager/alerts/problems", "cluster", "manager/state/store", "manager/state/reconcile"},

@@ -14,7 +14,7 @@ import (
 
 // createdOnData returns the steps that create a service on a volume with data, if the plan migrates. A stack that comes
 // back with the migrations that it had needs no backup.
-func (p *Plan) createdOnData() (steps []Step) {
+func createdOnData(p *Plan) (steps []Step) {
 	if !p.Migrates() || p.have.Record != nil && p.have.Record.Migrated == MigrationSum(p.Content.Stack) {
 		return nil
 	}
@@ -38,17 +38,17 @@ func (p *Plan) createdOnData() (steps []Step) {
 
 // startsEarly reports whether a step can be carried out before the backups: it has no part in the migration, and needs
 // no other step.
-func (p *Plan) startsEarly(s Step) bool {
+func startsEarly(p *Plan, s Step) bool {
 	hasPredecessor := slices.ContainsFunc(p.Steps, func(other Step) bool {
 		return other.Verb == skepapi.Remove && other.MakesRoomFor(s)
 	})
 	independent := len(s.Service.After) == 0 && !hasPredecessor
 
-	return independent && !p.migratesIn(s) && !route.Meant(s.Service.Spec.Labels) && !p.sharesMigratingCode(s)
+	return independent && !p.migratesIn(s) && !route.Meant(s.Service.Spec.Labels) && !sharesMigratingCode(p, s)
 }
 
 // sharesMigratingCode reports whether the service of a step has the image of one that migrates, and so may need that.
-func (p *Plan) sharesMigratingCode(s Step) bool {
+func sharesMigratingCode(p *Plan, s Step) bool {
 	return slices.ContainsFunc(p.Steps, func(other Step) bool {
 		return p.migratesIn(other) && cluster.SameImage(&other.Service.Spec, &s.Service.Spec)
 	})
@@ -60,7 +60,7 @@ func (p *Plan) EarlySteps() []Step {
 		return nil
 	}
 
-	return slices.DeleteFunc(p.createdOnData(), func(s Step) bool { return !p.startsEarly(s) })
+	return slices.DeleteFunc(createdOnData(p), func(s Step) bool { return !startsEarly(p, s) })
 }
 
 // Unprotected returns a risk for each service that is created on a volume with data and has had backups, and cannot
@@ -68,7 +68,7 @@ func (p *Plan) EarlySteps() []Step {
 func (p *Plan) Unprotected(hadBackups func(service string) bool) (risks []cluster.Risk) {
 	early := p.EarlySteps()
 
-	for _, s := range p.createdOnData() {
+	for _, s := range createdOnData(p) {
 		isEarly := slices.ContainsFunc(early, func(x Step) bool { return x.Name == s.Name })
 		if !isEarly && hadBackups(s.Name) {
 			risks = append(risks, NoRestorePoint(s.Name, "it does not run yet, but its volume has data",

@@ -164,17 +164,20 @@ func TestAMigrationOfDataWithoutItsServiceIsARisk(t *testing.T) {
 	const db = "volumes: {data: {}}\nservices:\n  db: {image: db, volumes: [data:/data], deploy: {labels: {skep.backup: '@daily'}}}\n"
 	const job = "  migrate: {image: web, deploy: {mode: replicated-job}}"
 	const hook = "  web: {image: web, deploy: {labels: {skep.hook.pre-update: migrate}}}"
+	const ownJob = "  migrate: {image: db, deploy: {mode: replicated-job}}"
 
 	for name, c := range map[string]struct {
 		migration                 string
 		hasData, hadBackups, runs bool
+		early                     bool // the database starts before the backups
 		want                      cluster.RiskCode
 	}{
-		"a job":                {migration: job, hasData: true, hadBackups: true, want: cluster.DataNotBackedUp},
-		"a hook":               {migration: hook, hasData: true, hadBackups: true, want: cluster.DataNotBackedUp},
+		"a job":                {migration: job, hasData: true, hadBackups: true, early: true},
+		"a hook":               {migration: hook, hasData: true, hadBackups: true, early: true},
+		"a job of its image":   {migration: ownJob, hasData: true, hadBackups: true, want: cluster.DataNotBackedUp},
 		"no migration":         {hasData: true, hadBackups: true},
 		"no data":              {migration: job, hadBackups: true},
-		"it never had backups": {migration: job, hasData: true},
+		"it never had backups": {migration: ownJob, hasData: true},
 		"the database runs":    {migration: job, hasData: true, hadBackups: true, runs: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -188,6 +191,9 @@ func TestAMigrationOfDataWithoutItsServiceIsARisk(t *testing.T) {
 
 			p := s.Plan(stackOf(t, db+c.migration), false)
 			wantDataRisk(t, p.Unprotected(func(service string) bool { return c.hadBackups && service == "app_db" }), c.want)
+			if steps := p.EarlySteps(); (len(steps) == 1) != c.early {
+				t.Errorf("the early steps are %v", steps)
+			}
 			if points := p.RestorePoints(func(string) bool { return true }); (len(points) == 1) != c.runs {
 				t.Errorf("the restore points are %v", points)
 			}

@@ -9,8 +9,8 @@ import (
 )
 
 // SchemaServers returns the kinds of the stack's database servers that have a schema, by their services. It returns an
-// error unless their schemas would show each migration of the plan.
-func (p *Plan) SchemaServers() (map[string]string, error) {
+// error unless their schemas would show each migration of a plan.
+func SchemaServers(p *Plan) (map[string]string, error) {
 	servers := map[string]string{}
 	for _, v := range p.have.Volumes {
 		if v.Database == "" || v.Database == "Redis" || v.Database == "RabbitMQ" { // these have no schema

@@ -119,7 +119,7 @@ func stageCopy(s *step) {
 	}
 
 	c.Staged = true
-	s.Ledger.Write(changes...)
+	s.ledger.Write(changes...)
 }
 
 // loadDumps advances the loads of a temporary stack. A service does not count as started before its dump is loaded. It

@@ -38,7 +38,8 @@ func TestACommitDoesNotStallWhileItsDataMoves(t *testing.T) {
 		d := &driver{Loop: &Loop{API: &API{}}, observer: newObserver(t.Context()), active: time.Now()}
 		l := NewLedger(d.active.Add(time.Hour), s.View(), "shop")
 		r := l.History.Current()
-		if stalled := (&step{Ledger: l, facts: d.facts(l, r), r: r}).stalled(); stalled == moves {
+		next := &step{facts: d.facts(l, r), Stack: l.Stack, Now: l.Now, r: r}
+		if stalled := next.stalled(); stalled == moves {
 			t.Errorf("its data moves: %t, and it is stalled: %t", moves, stalled)
 		}
 	}

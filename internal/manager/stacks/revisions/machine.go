@@ -83,8 +83,13 @@ type siteTraffic struct {
 
 // step is one decision about a revision. Its methods are pure: they change only the ledger and the list of operations.
 type step struct {
-	*Ledger
 	facts
+	ledger *Ledger
+	// Stack, View and Now are those of the ledger.
+	Stack *cluster.Stack
+	View  store.View
+	Now   time.Time
+
 	r          *cluster.Revision
 	operations []operation
 }
@@ -92,7 +97,7 @@ type step struct {
 // advance decides what comes next for the current revision of a ledger. If it changes the ledger, that must be written
 // before any operation is carried out.
 func advance(l *Ledger, f facts) []operation {
-	s := &step{Ledger: l, facts: f, r: l.Edit(l.History.Current().Number)}
+	s := &step{facts: f, ledger: l, Stack: l.Stack, View: l.View, Now: l.Now, r: l.Edit(l.History.Current().Number)}
 	if s.interrupted() {
 		return nil
 	}
@@ -123,7 +128,7 @@ func advance(l *Ledger, f facts) []operation {
 
 func (s *step) do(op operation) { s.operations = append(s.operations, op) }
 
-func (s *step) failWith(f cluster.Failure) { s.fail(s.r, f, s.state()) }
+func (s *step) failWith(f cluster.Failure) { s.ledger.fail(s.r, f, s.state()) }
 
 // plan returns what is left to do. If that is not possible any more, it fails the revision and returns nil.
 func (s *step) plan() *plan.Plan {
@@ -153,7 +158,7 @@ func (s *step) interrupted() bool {
 
 	switch {
 	case removed, s.Stack.Removing, s.View.Cluster().Recovery != nil && r.Phase == cluster.Monitoring:
-		s.supersede(r, nil)
+		s.ledger.supersede(r, nil)
 	case r.Phase == cluster.Monitoring:
 		return false
 	case s.View.Cluster().Recovery != nil: // its migration may be the reason for the restore
@@ -257,7 +262,7 @@ func (s *step) apply(p *plan.Plan) {
 	}
 
 	r.Applied = true
-	s.runValues(r)
+	s.ledger.runValues(r)
 	if r.Migrates {
 		r.Enter(cluster.Migrating, s.Now)
 	} else {
@@ -318,8 +323,8 @@ func (s *step) check() {
 	}
 
 	s.warnOfUnplaced()
-	s.warnOfConflicts(r)
-	s.noteServed(r)
+	s.ledger.warnOfConflicts(r)
+	s.ledger.noteServed(r)
 	s.beginWatch()
 }
 

@@ -103,7 +103,7 @@ func (s *step) stage(x *cluster.Restore) {
 	}
 
 	x.Transfer = id
-	s.Ledger.Write(changes...)
+	s.ledger.Write(changes...)
 }
 
 func (s *step) failRestore(x cluster.Restore, reason string) {
@@ -176,7 +176,7 @@ func (s *step) hold(service *cluster.Service, reason string) (running bool) {
 	if service.Hold == "" {
 		next := *service
 		next.Hold = reason
-		s.Ledger.Write(store.Services.Update(&next))
+		s.ledger.Write(store.Services.Update(&next))
 
 		return true
 	}
@@ -203,7 +203,7 @@ func (s *step) followRestore(x *cluster.Restore) string {
 	case t.Staged:
 		next := *t
 		next.Staged = false
-		s.Ledger.Write(store.Transfers.Update(&next))
+		s.ledger.Write(store.Transfers.Update(&next))
 		return ""
 	case t.Busy():
 		return ""

@@ -5,13 +5,14 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/skep-dev/skep/internal/api/plan"
 	"github.com/skep-dev/skep/internal/cluster"
 )
 
 // Most runs of a hook such as "manage.py migrate" change nothing. So the leader reads the schemas of the stack's
 // databases before a migration, and again if the revision serves worse. If they are the same, it is rolled back.
 
-// readSchemas reads the schemas of servers, as plan.Plan.SchemaServers returns them. The first result goes to
+// readSchemas reads the schemas of servers, as plan.SchemaServers returns them. The first result goes to
 // cluster.Order.Schemas, and the second to facts.schemas.
 type readSchemas struct{ servers map[string]string }
 
@@ -34,7 +35,7 @@ func (s *step) awaitsSchemas() bool {
 		return true
 	}
 
-	servers, err := p.SchemaServers()
+	servers, err := plan.SchemaServers(p)
 	if err != nil {
 		order.Schemas = &cluster.Schemas{Err: err.Error()}
 		return false
@@ -50,7 +51,7 @@ func (s *step) awaitsSchemas() bool {
 func (s *step) migrationEffect() (effect string, known bool) {
 	r, before := s.r, s.r.Order.Schemas
 
-	earlier := s.History.Find(func(x *cluster.Revision) bool {
+	earlier := s.ledger.History.Find(func(x *cluster.Revision) bool {
 		return x.Number > r.Order.Fallback && x.Number < r.Number && x.MigrationBegan()
 	})
 

@@ -50,7 +50,7 @@ func unwritten(r *cluster.Revision, name string) bool {
 func (s *step) start() {
 	r := s.r
 	r.Waits = ""
-	s.releaseHolds(r, func(name string) bool { return !unwritten(r, name) })
+	s.ledger.releaseHolds(r, func(name string) bool { return !unwritten(r, name) })
 
 	if s.awaitsSchemas() || s.failsWithAService() || !s.write() {
 		return

@@ -60,7 +60,7 @@ func continueUpgrade(s *step, p *plan.Plan, x plan.Step, u *cluster.Upgrade) boo
 	for _, t := range s.View.TasksOf(job.ID) {
 		switch {
 		case t.Status.State == cluster.StateComplete:
-			s.Ledger.Write(store.Services.Delete(job))
+			s.ledger.Write(store.Services.Delete(job))
 			u.Stage, u.Job = upgradeStages[slices.Index(upgradeStages, u.Stage)+1], ""
 			return true
 		case t.Status.State.Terminal():
