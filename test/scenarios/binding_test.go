@@ -325,7 +325,8 @@ func TestARemovedStackComesBackWithTheMigrationsThatItHad(t *testing.T) {
 		s.Do("m1", s.deploy(release{version: 2}))
 		s.Do("m1", "stack rm --detach=false shop")
 
-		s.Refused(1, "gets no backup before the migration", "m1", s.deploy(release{version: 3}))
+		// This database has the image of the migration, and so cannot start before that.
+		s.Refused(1, "gets no backup before the migration", "m1", s.deploy(release{version: 3, database: "app3"}))
 		s.Do("m1", s.deploy(release{version: 2}))
 	})
 }

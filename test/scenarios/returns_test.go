@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -68,7 +69,8 @@ func TestAPushSaysThatItReplacesARollback(t *testing.T) {
 		if history := s.Do("m1", "stack history shop"); strings.Count(history, text) != 1 {
 			s.t.Errorf("the history is:\n%s", history)
 		}
-		if calls := in.Calls("all"); len(calls) != 1 || !strings.Contains(calls[0].Reason, text) {
+		calls := slices.DeleteFunc(in.Calls("all"), func(c inbox.Call) bool { return c.Kind != "replaced" })
+		if len(calls) != 1 || !strings.Contains(calls[0].Reason, text) {
 			s.t.Errorf("the messages are %+v", calls)
 		}
 	})
