@@ -32,6 +32,7 @@ upgrade-1.0           upgrades                upgrade 7109e26
 upgrade-1.1           upgrades                upgrade da96f4e
 upgrade-1.2           upgrades                upgrade 5fca8bc
 upgrade-1.3           upgrades                upgrade 2af86d4
+upgrade-1.4           upgrades                upgrade 71eca1e
 servers               nodes,upgrades          servers
 gateway               gateway                 long ForwardAuth|GatewayLosesNoRequest|LocalCAStaysOnManagers|ScalingWithCPU
 entry                 gateway                 long EntryFollowsTheWorkingNodes

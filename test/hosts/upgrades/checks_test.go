@@ -41,7 +41,7 @@ func populate(f *fleet.Fleet, bin, commit, dir string, ca *testca.CA, vars []str
 		"hub=" + testregistry.Start(f, func(w http.ResponseWriter, r *http.Request, next http.Handler) { next.ServeHTTP(w, r) }),
 	}
 	f = f.In(f.T)
-	f.Timeout = 3 * fleet.CmdTimeout // a script has about a hundred commands
+	f.Timeout = 6 * fleet.CmdTimeout // a script has up to two hundred commands
 	for _, script := range []string{"all.sh", commit[:7] + ".sh"} {
 		script = filepath.Join("testdata", "stored", script)
 		if _, err := os.Stat(script); err != nil {

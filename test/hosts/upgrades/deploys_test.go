@@ -15,8 +15,10 @@ import (
 // The functions of this file cover what testdata/stored/2af86d4.sh has stored.
 
 // rememberDeploys records the generated values and the timeline, and returns a check for after the upgrade.
-func rememberDeploys(f *fleet.Fleet) (check func()) {
-	f.Prints("m1", "status", "blog_left") // the volume that a deploy has left behind
+func rememberDeploys(f *fleet.Fleet, hasRevisions bool) (check func()) {
+	if !hasRevisions {
+		f.Prints("m1", "status", "blog_left") // the volume that a deploy has left behind
+	}
 	f.Prints("m1", "timeline blog", "blog")
 	unchanged := remember(f, "/skep/stacks/vault/values?reveal=1")
 	before := deploysInTimeline(f)

@@ -48,9 +48,14 @@ func (s *storedStacks) env(f *fleet.Fleet) []string {
 }
 
 // remember records the deploys, seals, values and git sources of stacks, and returns a check for after the upgrade.
-func (s *storedStacks) remember(f *fleet.Fleet) (check func()) {
-	s.awaitRun(f, "main")
-	s.awaitRun(f, "feature/cart")
+func (s *storedStacks) remember(f *fleet.Fleet, hasRevisions bool) (check func()) {
+	awaitDeployed := s.awaitRun
+	if hasRevisions {
+		awaitDeployed = s.awaitCommit
+	}
+	awaitDeployed(f, "main")
+	awaitDeployed(f, "feature/cart")
+
 	log := f.Do("m1", "stack history --log shop")
 	unchanged := remember(f, "/skep/stacks", "/skep/seals", "/skep/follows", "/skep/reboots",
 		"/skep/stacks/shop/values?reveal=1", "/skep/stacks/shop/values?reveal=1&previews=1")
@@ -62,7 +67,7 @@ func (s *storedStacks) remember(f *fleet.Fleet) (check func()) {
 	}
 }
 
-// awaitRun is awaitCommit for the API of the release.
+// awaitRun is awaitCommit for the API of a release without revisions.
 func (s *storedStacks) awaitRun(f *fleet.Fleet, branch string) {
 	type run struct{ Branch, Commit, Reported string }
 	want := run{branch, fleet.Output(f.T, s.repo, nil, "git", "rev-parse", branch), "served"}

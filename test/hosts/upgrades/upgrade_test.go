@@ -95,15 +95,16 @@ func upgradeFrom(t *testing.T, commit, bin string) {
 	}
 
 	f.Eventually("the state rises to the newest format", func() string {
-		c := identicalState(f, s.managers).View().Cluster()
-		return fleet.Wants(store.Format, int(min(c.Format, c.Converted)), "as the format to which it is converted")
+		return fleet.Wants(store.Format, int(identicalState(f, s.managers).View().Format()), "as its format")
 	})
 	f.Running("m1", "web", 6)
 	after, rewritten := inspectAll(f, s.nodes(), updated), identicalState(f, s.managers).View()
 	checkUnchanged(f, before, after)
 	checkVersions(f, s.managers[0], before, after, rewritten)
 	checkRewritten(f, stored, rewritten, updated)
-	checkContents(f, stored.View(), rewritten)
+	if !s.since(f, releases.V140) { // checkUnchanged has compared those of later releases
+		checkContents(f, stored.View(), rewritten)
+	}
 	if now := sleepers(f, s.nodes()); now != pids {
 		t.Errorf("the processes of containers were\n%s\nand are\n%s", pids, now)
 	}
@@ -161,6 +162,11 @@ func (s *oldSwarm) remember(f *fleet.Fleet) (check, checkData func()) {
 		checkData = s.data.remember(f)
 	}
 
+	var checkAccount func()
+	if s.since(f, releases.V140) {
+		checkAccount = storeAccount(f) // before the grants are recorded
+	}
+
 	var checks []func()
 	if s.since(f, releases.V100) {
 		checks = []func(){rememberAccess(f, s.dir), rememberCertificates(f, s.dir, s.ca), rememberJobs(f)}
@@ -170,12 +176,17 @@ func (s *oldSwarm) remember(f *fleet.Fleet) (check, checkData func()) {
 	}
 
 	// These come first, since later checks deploy.
-	checks = slices.Insert(checks, 0, rememberRevisions(f))
+	hasRevisions := s.since(f, releases.V140)
 	if s.stacks != nil {
-		checks = slices.Insert(checks, 0, s.stacks.remember(f))
+		checks = slices.Insert(checks, 0, s.stacks.remember(f, hasRevisions))
 	}
 	if s.since(f, releases.V130) {
-		checks = slices.Insert(checks, 0, rememberDeploys(f))
+		checks = slices.Insert(checks, 0, rememberDeploys(f, hasRevisions))
+	}
+	if hasRevisions {
+		checks = slices.Insert(checks, 0, rememberStacks(f), rememberStandby(f), rememberRequests(f), checkAccount)
+	} else {
+		checks = slices.Insert(checks, 0, rememberRevisions(f))
 	}
 
 	return func() {
@@ -185,7 +196,7 @@ func (s *oldSwarm) remember(f *fleet.Fleet) (check, checkData func()) {
 	}, checkData
 }
 
-// upgradeOneByOne upgrades each manager, and then changes a service through it, with both command lines.
+// upgradeOneByOne upgrades each manager, and then changes a service and a stack, with both command lines.
 func (s *oldSwarm) upgradeOneByOne(f *fleet.Fleet, format uint32) {
 	for i, m := range s.managers {
 		written, served := workload.WriteConfigs(f, s.managers), startTraffic(f, s.nodes())
@@ -197,6 +208,7 @@ func (s *oldSwarm) upgradeOneByOne(f *fleet.Fleet, format uint32) {
 		f.Do(m, "service update --detach --env-add STEP="+m+" web")
 		f.CLI = "skep"
 		f.Do(m, fmt.Sprintf("service scale --detach web=%d", 4+i))
+		s.deployWithBoth(f, m, s.managers[(i+1)%len(s.managers)])
 		settle(f, m) // a host whose daemon is down does not learn which tasks stop
 
 		v := checkWritten(f, s.managers, written())
@@ -293,6 +305,9 @@ func (s *oldSwarm) checkLedger(f *fleet.Fleet) {
 
 // checkUsable changes the stacks and services that only some releases could store, and restores the release's backup.
 func (s *oldSwarm) checkUsable(f *fleet.Fleet) {
+	if s.since(f, releases.V140) {
+		checkRevisionsUsable(f, s.dir)
+	}
 	if s.since(f, releases.V130) {
 		f.Do("m2", "stack resume shop")
 		checkSealedVolume(f)

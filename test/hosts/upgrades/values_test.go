@@ -71,7 +71,7 @@ func TestUpgradeKeepsValuesAndSettings(t *testing.T) {
 		daemons.WaitNew(f, "m1", func() { replace("m1") })
 		f.CLI = "skep"
 		f.Eventually("the state is converted", func() string {
-			return fleet.Wants(store.Format, int(identicalState(f, []string{"m1"}).View().Cluster().Converted), "as its format")
+			return fleet.Wants(store.Format, int(identicalState(f, []string{"m1"}).View().Format()), "as its format")
 		})
 
 		s.wantStates("POSTGRES_PASSWORD", "live", "REDIS_PASSWORD", "live", "MODE", "live", "REGION", "live", "token", "live", "LATER", "pending")

@@ -32,7 +32,7 @@ skep stack deploy --quiet vault
 printf '    volumes: ["uploads:/uploads"]\nvolumes: {uploads: }\n' >>compose.yaml
 sed -i 's/deploy: {/&labels: {skep.keep-data: "true"}, /' compose.yaml
 skep stack deploy --quiet vault
-skep volume inspect vault_uploads | grep com.docker.swarm.hostname
+[ "${0##*/}" != 2af86d4.sh ] || skep volume inspect vault_uploads | grep com.docker.swarm.hostname
 skep exec vault_app sh -c 'echo "$(hostname) $PASSWORD" >/uploads/file'
 
 # A stack with the former names of labels. Its second revision has a migration with a backup before it, leaves a volume
