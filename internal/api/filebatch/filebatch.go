@@ -56,11 +56,13 @@ func NewProvider(all map[string]fsutil.FS) (session.Attachable, error) {
 			identify = d.Identify
 		}
 
-		ownedByRoot, err := fsutil.NewFilterFS(dir, &fsutil.FilterOpt{Map: func(path string, s *types.Stat) fsutil.MapResult {
+		giveToRoot := func(path string, s *types.Stat) fsutil.MapResult {
 			s.Uid, s.Gid = 0, 0
 			identify(path, s)
 			return fsutil.MapResultKeep
-		}})
+		}
+
+		ownedByRoot, err := fsutil.NewFilterFS(dir, &fsutil.FilterOpt{Map: giveToRoot})
 		if err != nil {
 			return nil, err
 		}

@@ -30,7 +30,8 @@ func TestAnUnfinishedUpgradeIsShown(t *testing.T) {
 		}))
 		nodes := s.apis["m1"].Nodes
 
-		if err := store.RequireFormat(s.store.View(), store.Format, "this"); (err != nil && asksToFinish(err.Error())) != c.refused {
+		err := store.RequireFormat(s.store.View(), store.Format, "this")
+		if (err != nil && asksToFinish(err.Error())) != c.refused {
 			t.Errorf("%s: a feature of this release: %v", name, err)
 		}
 		if got := nodes.Remarks(); (len(got) == 1 && asksToFinish(got[0].Do)) != c.remark {

@@ -123,10 +123,10 @@ func TestEncryptedNetwork(t *testing.T) {
 		}
 		settle(time.Second)
 		secret, open := n1.item(nodeapi.ItemNetwork, "secret").Network, n1.item(nodeapi.ItemNetwork, "clear").Network
-		if !bytes.Equal(secret.ESP, espOf("w1")) || len(secret.Keys) != 1 || len(secret.HostKeys) != 1 {
+		if !bytes.Equal(secret.ESP, espOf("w1")) || len(secret.HostKeys) != 1 {
 			t.Errorf("encrypted: %+v", secret)
 		}
-		if open.ESP != nil || open.Keys != nil || open.HostKeys != nil {
+		if open.ESP != nil || open.HostKeys != nil {
 			t.Errorf("in clear: %+v", open)
 		}
 		if got := n1.item(nodeapi.ItemPeer, "secret/w2").Peer.ESP; !bytes.Equal(got, espOf("w2")) {

@@ -79,7 +79,8 @@ func TestRenamedLabelsAreConvertedWhereverTheyAreStored(t *testing.T) {
 	oldVersion := st.View().Service("job").SpecVersion
 	write(t, st, store.CreateTask(&cluster.Task{ID: "t", ServiceID: "job", SpecVersion: oldVersion, Iteration: 7, Desired: cluster.StateRunning}))
 
-	if err := Apply(st, time.Now()); err != nil {
+	ofLabels := table()[1:3] // a later migration replaces the former history
+	if err := apply(ofLabels, st, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -112,7 +113,7 @@ func TestRenamedLabelsAreConvertedWhereverTheyAreStored(t *testing.T) {
 		t.Errorf("the job is in run %d, with the update %+v", s.JobIteration, s.Update)
 	}
 
-	if err := Apply(st, time.Now()); err != nil || st.View().Index() != v.Index() {
+	if err := apply(ofLabels, st, time.Now()); err != nil || st.View().Index() != v.Index() {
 		t.Errorf("a second run has written %d entries: %v", st.View().Index()-v.Index(), err)
 	}
 }

@@ -29,8 +29,8 @@ type migration struct {
 	// entries if they are large, so it must also complete a state that has only the first of them. It changes an object
 	// at most once, and its result must be right for a manager of the previous release.
 	convert func(store.View) ([]store.Change, error)
-	// round is set in place of convert if the migration raises the format before it is done. It is called until it returns
-	// nothing, and cluster.Cluster.Converted records that. The changes of each group are written in one entry.
+	// round is set in place of convert if the migration raises the format before it is done. It is called until it
+	// returns nothing, and cluster.Cluster.Converted records that. The changes of each group are written in one entry.
 	round func(time.Time, store.View) reconcile.Todo
 }
 
