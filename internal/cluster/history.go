@@ -59,6 +59,8 @@ func (h History) Trouble() *Revision {
 		}
 
 		switch {
+		case r.FailedToBuildByHand(): // its user has seen that, and it must not hide an earlier failure
+			return false
 		case r.Cause == ByAutoRollback, r.Phase != Failed && (r.Cause == ByRestart || h.repeatsUndo(r)):
 			return false
 		case r.FailedWith(FailedCancelled):

@@ -168,7 +168,7 @@ type FailureCode string
 
 // The codes.
 const (
-	FailedBuild       FailureCode = "build"       // the commit cannot be read or built
+	FailedBuild       FailureCode = "build"       // a commit cannot be read, or an image cannot be built
 	FailedUnreachable FailureCode = "unreachable" // the repository or a registry has not answered, so a commit is tried again
 	FailedRefused     FailureCode = "refused"     // the swarm has refused a write
 	FailedAccess      FailureCode = "access-ended"
@@ -259,6 +259,8 @@ type Build struct {
 	// ID names the job and its RunLog.
 	ID       string
 	Attempts int `json:",omitempty"` // each new leader begins it again
+	// Rebuild means that a user has asked for all images to be built again, on their newest base images.
+	Rebuild bool `json:",omitempty"`
 	// Ended means that the job is over, and that its log is stored.
 	Ended bool `json:",omitempty"`
 	// Retries counts the revisions of this commit before it that have failed with FailedUnreachable.
@@ -296,6 +298,10 @@ func (r *Revision) Fail(f Failure, now time.Time) {
 func (r *Revision) FailedWith(code FailureCode) bool {
 	return r.Failure != nil && r.Failure.Code == code
 }
+
+// FailedToBuildByHand reports whether the revision only records a deploy by hand whose build has failed. It has changed
+// nothing, and takes the place of no other revision.
+func (r *Revision) FailedToBuildByHand() bool { return r.Cause == ByHand && r.FailedWith(FailedBuild) }
 
 // Entered returns when the revision last began a phase, or the zero time.
 func (r *Revision) Entered(phase Phase) time.Time {

@@ -55,6 +55,8 @@ type Stack struct {
 	Head string `json:",omitempty"`
 	// AskedBy is the client that has asked for that, or "".
 	AskedBy string `json:",omitempty"`
+	// Rebuild becomes Build.Rebuild of the commit that the next poll queues.
+	Rebuild bool `json:",omitempty"`
 	// Expires is when the stack is removed with its volumes. If it is zero, the stack stays.
 	Expires time.Time `json:",omitzero"`
 	// Removed is when the stack lost its last service. Until the next deploy sets it to zero, its host names are free.

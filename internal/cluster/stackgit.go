@@ -104,6 +104,7 @@ type StackJob struct {
 	Branch, Commit, Path string
 	Ref                  string   // see Commit
 	AcceptedSeeds        []string // see StackFollow
+	Rebuild              bool     // see Build
 	// SurveyOnly means that the commit is read for JobReport.Survey, and not deployed.
 	SurveyOnly bool
 }

@@ -207,7 +207,7 @@ func (r *components) openBuilds(c *Config, conf engine.Config, log *slog.Logger)
 		CgroupParent: cmp.Or(c.CgroupParent, "/skep"), Runc: r.engine.Programs().Runc, AppArmor: spec.Daemon{Host: *r.host}.DefaultAppArmor,
 		Images: r.images, Networks: r.networks, Network: cmp.Or(conf.Defaults.Network, "bridge"), Keep: r.keepStep, Log: log,
 		Host: r.host, MakeRoom: r.disk.Prepare, PrivateCgroups: conf.Defaults.Cgroupns.IsPrivate(),
-		SealedCgroup: r.sealed.Hold, FetchBase: r.share.FetchBase,
+		SealedCgroup: r.sealed.Hold, FetchBase: r.share.FetchBase, IsSwarmImage: r.share.IsSwarmImage,
 		SealedBase: func(rights nodeapi.ImageRights) build.BaseImages {
 			return share.SealedBases{Service: r.share, Rights: rights}
 		},

@@ -88,18 +88,25 @@ func (r Remote) Open(ctx context.Context) (*Session, error) {
 type History struct {
 	Branch string // If the repository has no such branch, all references are used.
 	Depth  int    // If Depth is zero, the number of commits is not limited.
+	// Parents asks for the parents of the commit too, wherever it is found.
+	Parents bool
 }
 
-// wants returns the objects to ask for to get a commit, and the depth of their history, which is zero for no limit. It uses h
-// only if the commit is not the tip of a reference, and the server gives out nothing but tips.
+// wants returns the objects to ask for to get a commit, and the depth of their history, which is zero for no limit. It
+// uses the branch and depth of h only if the commit is not the tip of a reference, and the server gives out only tips.
 func (s *Session) wants(commit plumbing.Hash, h History) (objects []plumbing.Hash, depth int) {
+	depth = 1
+	if h.Parents {
+		depth = 2
+	}
+
 	for ref, tip := range s.refs.References {
 		if s.commitOf(ref) == commit {
-			return []plumbing.Hash{tip}, 1
+			return []plumbing.Hash{tip}, depth
 		}
 	}
 	if s.refs.Capabilities.Supports(capability.AllowReachableSHA1InWant) {
-		return []plumbing.Hash{commit}, 1
+		return []plumbing.Hash{commit}, depth
 	} else if tip, found := s.refs.References["refs/heads/"+h.Branch]; found {
 		return []plumbing.Hash{tip}, h.Depth
 	}

@@ -34,10 +34,18 @@ type GitStatus struct {
 	Live, Wanted string `json:",omitempty"`
 }
 
+// RedeployRequest has the parameters of POST /skep/stacks/{name}/redeploy.
+type RedeployRequest struct {
+	// Rebuild is as in cluster.Build.
+	Rebuild bool `json:",omitempty"`
+}
+
 // CommitRequest is the body of POST /skep/stacks/{name}/commit.
 type CommitRequest struct {
 	// Ref is a tag or a commit. If it is empty, GitStatus.Wanted is deployed.
 	Ref string `json:",omitempty"`
+	// Rebuild is as in cluster.Build.
+	Rebuild bool `json:",omitempty"`
 }
 
 // FollowStatus is a StackFollow without its secrets.

@@ -52,6 +52,11 @@ type Submission struct {
 	cluster.OrderOptions
 	// Accepted are the risks that do not hold the revision.
 	Accepted []cluster.Risk `json:",omitempty"`
+	// Unchecked are the images about which the client could not ask a registry. The revision names them.
+	Unchecked []string `json:",omitempty"`
+	// FailedBuild is the service whose image the client could not build, or "". Such a submission is ByHand and has no
+	// Content, and its revision has failed from the start.
+	FailedBuild string `json:",omitempty"`
 
 	// The manager that receives the request sets Client, and WithWrites if it needs Plan.Writes.
 	Client     cluster.Submitter `json:",omitzero"`

@@ -78,7 +78,7 @@ func TestACopyIntoAStackKeepsItsCodeAndSetsItsDataAside(t *testing.T) {
 		m.Says("staging_data"+cluster.AsideMark, "m1", "volume ls --nodes")
 		m.Says("copy of live", "m1", "stack history staging")
 
-		m.Do("m1", "stack diff --exit-code staging")
+		m.Do("m1", "stack diff --last-deploy --exit-code staging")
 		m.Do("m1", "backup run staging_db")
 	})
 }

@@ -117,7 +117,7 @@ func (m *mix) check() {
 		})
 		return
 	}
-	m.Do("m1", "stack diff --exit-code shop")
+	m.Do("m1", "stack diff --last-deploy --exit-code shop")
 	var tasks []swarm.Task
 	err := m.Call("m1", "GET", "/tasks", nil, &tasks)
 	tasks = slices.DeleteFunc(tasks, func(t swarm.Task) bool {

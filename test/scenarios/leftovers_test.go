@@ -20,9 +20,9 @@ func TestTheJobOfUndoneValuesIsNoChangeByHand(t *testing.T) {
 `))
 		f.Refused(2, "the former values of CODE still run", "m1", "stack set app CODE=1 --apply")
 
-		f.Do("m1", "stack diff --exit-code app")
+		f.Do("m1", "stack diff --last-deploy --exit-code app")
 		f.Do("m1", "stack restart app")
-		f.Do("m1", "stack diff --exit-code app")
+		f.Do("m1", "stack diff --last-deploy --exit-code app")
 	})
 }
 

@@ -193,7 +193,7 @@ func (l *life) awaitRecovery() {
 // checkRevision compares the services with the live revision, and their tasks with the live version. Once for each
 // revision it kills all tasks, and waits for new ones.
 func (l *life) checkRevision() {
-	if r := l.Try("m1", "stack diff --exit-code shop"); r.Exit != 0 {
+	if r := l.Try("m1", "stack diff --last-deploy --exit-code shop"); r.Exit != 0 {
 		l.violates(ruleRevision, "the services differ from the live revision:\n%s%s", r.Out, r.Err)
 	}
 

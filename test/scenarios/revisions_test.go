@@ -132,7 +132,7 @@ func TestScriptsGetRevisionsAsJSON(t *testing.T) {
 			t.Errorf("got %+v with %+v", failed, failed.Failure)
 		}
 
-		parse(0, "stack diff shop", &plan)
+		parse(0, "stack diff --last-deploy shop", &plan)
 		if plan.Changes() {
 			t.Errorf("after the rollback: %+v", plan)
 		}

@@ -160,7 +160,7 @@ networks: {%[1]s: {}}`, name, status))
 		traffic.Stop().WantNoFailure(t, "after the undo")
 
 		f.Prints("m1", "stack history shop --format {{.Revision}}{{.Changes}}{{.Result}}", "3back to 1", "2(failed)", "requests failed")
-		f.Says("Nothing to change", "m1", "stack diff shop")
+		f.Says("Nothing to change", "m1", "stack diff --last-deploy shop")
 		f.Prints("m1", "info", "stack shop: revision 2: service shop_web: ")
 	})
 }

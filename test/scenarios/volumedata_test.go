@@ -183,12 +183,14 @@ volumes: {data: {external: true, name: `+volume+`}, other: {external: true, name
 		f.Do("m1", deploy("rows", keeps)+" --strict")
 		protect := "service update --detach --backup @yearly --http-login ann shop_db"
 		f.Do("m1", protect)
-		warns("m1", deploy("rows", keeps)+" --dry-run", noBackups, login)
-		warns("m1", deploy("rows", keeps), "service shop_db: "+noBackups, login)
+		const opens = "shop.test would admit visitors without a login"
+		warns("m1", deploy("rows", keeps)+" --dry-run", noBackups, opens)
+		f.Refused(1, "add --accept backups-removed --accept login-removed", "m1", deploy("rows", keeps))
+		warns("m1", deploy("rows", keeps)+" --accept backups-removed,login-removed", "shop_db: "+noBackups, opens)
 		f.Do("m1", protect)
 		warns("m1", "service rollback --detach shop_db", noBackups, login)
 		f.Do("m1", protect)
-		warns("m1", "stack rollback shop 1", noBackups, login)
+		warns("m1", "stack rollback --accept login-removed shop 1", noBackups, opens)
 
 		f.Eventually("w1 knows that its volume is kept", func() string {
 			return fleet.Wants(1, strings.Count(f.Do("w1", "volume inspect rows"), `"Kept": true`), "marks")

@@ -179,6 +179,9 @@ func (p *Plan) services(have *State) (after []swarm.ServiceSpec) {
 		if p.Older && p.covers(want.Spec.Name) {
 			want = p.keepData(want, have)
 		}
+		if p.Cause == cluster.ByAutoRollback && live != nil && p.covers(want.Spec.Name) {
+			want = p.keepProtection(want, live)
+		}
 
 		s := Step{Verb: skepapi.Create, Kind: skepapi.KindService, Name: want.Spec.Name, Service: want, Warning: warning}
 		if live != nil {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -51,13 +51,16 @@ func (p *Plan) Risks() []cluster.Risk {
 				f.checkVolume(have, v, &live.Spec, after)
 			}
 		}
-		f.checkLabels(&live.Spec, after, slices.Contains(have.Visited, live.Spec.Name))
+	}
+	if !p.hasRefusedLabel() { // what such a label seems to remove would stay
+		f.checkBackups(have, after)
+		f.checkSites(have)
 	}
 	f.checkOwners(have)
 	f.checkDatabases(have)
 	f.checkLayers(have)
-	if p.BackTo == 0 && !p.OnlyValues {
-		f.checkVariables(have, p.Content.Unset)
+	if p.BackTo == 0 {
+		f.checkVariables(have)
 	}
 
 	return f.risks
@@ -168,40 +171,63 @@ func volumePaths(spec *swarm.ServiceSpec) (all []string) {
 	return all
 }
 
-// checkLabels adds the risks to the backups, the login and the host names of a service. after is as for checkVolume,
-// and visited means that a site of the service has had requests recently.
-func (f *riskFinder) checkLabels(live *swarm.ServiceSpec, after map[string]*swarm.ServiceSpec, visited bool) {
-	addRiskIfRemoved := func(code cluster.RiskCode, label string, next *swarm.ServiceSpec) {
-		for _, text := range labels.SwitchedOff(only(label, live.Labels), only(label, next.Labels)) {
-			f.addRisk(code, live.Name, live.Name, text, "")
+// hasRefusedLabel reports whether the plan gives a service a label that the swarm does not accept.
+func (p *Plan) hasRefusedLabel() bool {
+	return slices.ContainsFunc(p.Steps, func(s Step) bool {
+		if !s.WritesService() {
+			return false
 		}
-	}
-	sites, hostsAfter := sitesOf(live), map[string]bool{}
-	if after[live.Name] != nil && reflect.DeepEqual(after[live.Name].Labels, live.Labels) {
-		return
-	}
-	for _, name := range slices.Sorted(maps.Keys(after)) {
-		next := after[name]
-		// A service with the same volumes as a removed one is that service under a new name.
-		isSuccessor := after[live.Name] == nil && len(volumePaths(live)) > 0 && slices.Equal(volumePaths(live), volumePaths(next))
-		if name == live.Name || isSuccessor {
-			addRiskIfRemoved(cluster.BackupsRemoved, labels.Backup, next)
+
+		var before map[string]string
+		if live := p.have.Service(s.Name); live != nil {
+			before = live.Spec.Labels
 		}
-		if name == live.Name {
-			addRiskIfRemoved(cluster.LoginRemoved, labels.HTTPLogin, next)
+
+		next, known := s.Service.Spec.Labels, labels.Parse(before).Errs(labels.Service)
+		isNew := func(err error) bool {
+			return !slices.ContainsFunc(known, func(old error) bool { return old.Error() == err.Error() })
 		}
-		for _, site := range sitesOf(next) {
-			host, _, _ := strings.Cut(site, "/")
-			if hostsAfter[host] = true; slices.Contains(sites, site) { // the service that gets the site must keep its login
-				addRiskIfRemoved(cluster.LoginRemoved, labels.HTTPLogin, next)
+
+		invalid := slices.ContainsFunc(labels.Parse(next).Errs(labels.Service), isNew)
+		return invalid || labels.Check(labels.Service, next, before) != nil
+	})
+}
+
+// checkBackups adds a risk for each service whose backups end. after is as for checkVolume.
+func (f *riskFinder) checkBackups(have *State, after map[string]*swarm.ServiceSpec) {
+	for _, live := range have.Specs() {
+		for _, name := range slices.Sorted(maps.Keys(after)) {
+			// A service with the same volumes as a removed one is that service under a new name.
+			volumes := volumePaths(live)
+			sameVolumes := len(volumes) > 0 && slices.Equal(volumes, volumePaths(after[name]))
+			isSuccessor := after[live.Name] == nil && sameVolumes
+			if name != live.Name && !isSuccessor {
+				continue
+			}
+
+			if reason := whyBackupsEnd(have, live, after[name]); reason != "" {
+				f.addRisk(cluster.BackupsRemoved, live.Name, live.Name, reason, "")
 			}
 		}
 	}
-	for _, site := range sites {
-		if host, _, _ := strings.Cut(site, "/"); visited && !hostsAfter[host] {
-			f.addRisk(cluster.HostNameRemoved, host, live.Name, "it has visitors, and its host name "+host+" goes away", "")
-		}
+}
+
+// whyBackupsEnd returns why a service with the spec next loses the backups that it has with live, or "".
+func whyBackupsEnd(have *State, live, next *swarm.ServiceSpec) string {
+	reasons := labels.SwitchedOff(only(labels.Backup, live.Labels), only(labels.Backup, next.Labels))
+	if len(reasons) > 0 {
+		return reasons[0]
 	}
+
+	before, after := labels.Parse(live.Labels), labels.Parse(next.Labels)
+	byDefault := after.Backup == "" && !after.NoBackup()
+	released := labels.IsOff(after.KeepData) && !labels.IsOff(before.KeepData)
+	isKept := func(v skepapi.NodeVolume) bool { return v.Kept && revision.UsedBy(v, live.Name) }
+	if byDefault && released && slices.ContainsFunc(have.Volumes, isKept) {
+		return "its backups end, because it has " + labels.KeepData + "=false and no label " + labels.Backup
+	}
+
+	return ""
 }
 
 // only returns the labels that have a name.
@@ -211,6 +237,72 @@ func only(name string, all map[string]string) map[string]string {
 	}
 
 	return nil
+}
+
+// checkVariables adds the values that services lose, and the variables that are blank for the first time.
+func (f *riskFinder) checkVariables(have *State) {
+	var unset []string
+	if !f.plan.OnlyValues {
+		unset = f.plan.Content.Unset
+	}
+
+	found := len(f.risks)
+	for _, s := range f.plan.Steps {
+		if s.Verb == skepapi.Update && s.Service != nil {
+			f.checkEmptied(s, have.Service(s.Name), unset)
+		}
+	}
+	emptiesField := len(f.risks) > found
+
+	last := have.Live()
+	for _, name := range unset {
+		if slices.Contains(last.Unset, name) {
+			continue
+		}
+
+		remedy := f.storeRemedy(name)
+		f.addRisk(cluster.VariableBlank, name, "", "the variable "+name+" is not set, and so is blank", remedy)
+		if !emptiesField && mentions(last, name) { // as in a command or a label
+			f.addRisk(cluster.VariableEmptied, name, "", "the variable "+name+" had a value in the last deploy", "")
+		}
+	}
+}
+
+// checkEmptied adds a risk for each variable that an update empties in the environment of a service. It does not matter
+// why: a CI system passes a secret that it lacks as an empty variable.
+func (f *riskFinder) checkEmptied(s Step, live *swarm.Service, unset []string) {
+	before, after := specdiff.Fields(live.Spec, nil), specdiff.Fields(s.Service.Spec, nil)
+
+	for _, c := range s.Changes {
+		value, isSet := after[c.Field]
+		emptied := strings.HasPrefix(c.Field, "environment.") && isSet && value == ""
+
+		// Without its address, a port would be published at all addresses.
+		losesAddress := len(unset) > 0 && strings.HasSuffix(c.Field, labels.PublishAddress)
+		if before[c.Field] == "" || !emptied && !losesAddress {
+			continue
+		}
+
+		text, remedy := "it would lose the value of "+c.Field, ""
+		if len(unset) > 0 {
+			text += ", and these variables are not set: " + strings.Join(unset, ", ")
+			remedy = fmt.Sprintf("Store it with 'skep stack set %s NAME=VALUE'", f.plan.Stack.Name)
+		}
+		f.addRisk(cluster.VariableEmptied, s.Name+" "+c.Field, s.Name, text, remedy)
+	}
+}
+
+func (f *riskFinder) storeRemedy(name string) string {
+	const text = "Store it with 'skep stack set %s %s=VALUE', or as %[2]s= if it should be empty"
+
+	return fmt.Sprintf(text, f.plan.Stack.Name, name)
+}
+
+// mentions reports whether the files of a content use a variable.
+func mentions(c revision.Content, name string) bool {
+	use := regexp.MustCompile(`\$\{?` + regexp.QuoteMeta(name) + `\b`)
+
+	return slices.ContainsFunc(c.Texts, func(t compose.Text) bool { return use.MatchString(t.Content) })
 }
 
 // sitesOf returns the host names of a service with their paths.
@@ -226,37 +318,4 @@ func sitesOf(spec *swarm.ServiceSpec) (sites []string) {
 		}
 	}
 	return sites
-}
-
-// checkVariables adds the variables that are blank for the first time, and the values that services lose for that reason.
-func (f *riskFinder) checkVariables(have *State, unset []string) {
-	if len(unset) == 0 {
-		return
-	}
-	remedy := fmt.Sprintf("Store it with 'skep stack set %s NAME=VALUE', or as NAME= if it should be empty", f.plan.Stack.Name)
-	for _, s := range f.plan.Steps {
-		if s.Verb != skepapi.Update || s.Service == nil {
-			continue
-		}
-
-		before, after := specdiff.Fields(have.Service(s.Name).Spec, nil), specdiff.Fields(s.Service.Spec, nil)
-		for _, c := range s.Changes {
-			_, wasSet := before[c.Field]
-			value, isSet := after[c.Field]
-			emptied := strings.HasPrefix(c.Field, "environment.") && isSet && value == ""
-
-			// Without its address, a port would be published at all addresses.
-			if wasSet && (emptied || strings.HasSuffix(c.Field, labels.PublishAddress)) {
-				f.addRisk(cluster.VariableEmptied, s.Name+" "+c.Field, s.Name,
-					"it would lose the value of "+c.Field+", and these variables are not set: "+strings.Join(unset, ", "), remedy)
-			}
-		}
-	}
-
-	last := have.Live()
-	for _, name := range unset {
-		if !slices.Contains(last.Unset, name) {
-			f.addRisk(cluster.VariableBlank, name, "", "the variable "+name+" is not set, and so is blank", strings.ReplaceAll(remedy, "NAME=", name+"="))
-		}
-	}
 }

@@ -3,9 +3,11 @@ package plan_test
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/plan/plantest"
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
@@ -32,6 +34,13 @@ services:
 		{"shop.test", "store.test", cluster.HostNameRemoved},
 		{"skep.http.login: staff,", "", cluster.LoginRemoved},
 		{"skep.backup", "x", cluster.BackupsRemoved},
+		{`"@daily"`, `"false"`, cluster.BackupsRemoved},
+
+		// The swarm refuses these labels, so nothing goes away.
+		{"shop.test", "'https://shop.test'", ""},
+		{"staff", "'not a name'", ""},
+		{"skep.http.host", "skep.http.hots", ""},
+		{"@daily", "often", ""},
 	} {
 		s := plantest.New()
 		deploy(t, s, text, false)
@@ -72,7 +81,7 @@ func codesOf(risks []cluster.Risk) string {
 // wantDataRisk checks that there is one risk, which has a code and stops a script. If want is empty, there must be none.
 func wantDataRisk(t *testing.T, risks []cluster.Risk, want cluster.RiskCode) {
 	t.Helper()
-	if codesOf(risks) != string(want) || want != "" && !risks[0].OfData() {
+	if codesOf(risks) != string(want) || want != "" && !risks[0].Stops(cluster.ByHand) {
 		t.Errorf("the risks are %q, want the risk to data %q: %v", codesOf(risks), want, risks)
 	}
 }
@@ -198,5 +207,56 @@ func TestAMigrationOfDataWithoutItsServiceIsARisk(t *testing.T) {
 				t.Errorf("the restore points are %v", points)
 			}
 		})
+	}
+}
+
+func TestReleasingAKeptVolumeEndsItsBackups(t *testing.T) {
+	const file = `{services: {db: {image: db, volumes: ["data:/d"], deploy: {labels: {%s}}}}, volumes: {data: {}}}`
+
+	for next, want := range map[string]cluster.RiskCode{
+		`skep.keep-data: "false"`:                        cluster.BackupsRemoved,
+		`skep.keep-data: "false", skep.backup: "@daily"`: "",
+		`skep.keep-data: "true"`:                         "",
+	} {
+		s := plantest.New()
+		deploy(t, s, fmt.Sprintf(file, ""), false)
+		s.Volumes = []skepapi.NodeVolume{keptVolume("app_data", "db", "")}
+
+		wantDataRisk(t, s.Plan(stackOf(t, fmt.Sprintf(file, next)), false).Risks(), want)
+	}
+}
+
+func TestAVariableThatLosesItsValueStopsAScript(t *testing.T) {
+	for name, c := range map[string]struct {
+		before, after string   // fields of the service
+		env           []string // of the second deploy; the first has KEY
+		unset, stops  bool
+	}{
+		"it is not set":     {before: "environment: {A: $KEY}", unset: true, stops: true},
+		"it is empty":       {before: "environment: {A: $KEY}", env: []string{"KEY="}, stops: true},
+		"it is passed on":   {before: "environment: [KEY]", stops: true},
+		"in a command":      {before: "command: serve $KEY", unset: true, stops: true},
+		"in a label":        {before: "deploy: {labels: {a: '${KEY}'}}", unset: true, stops: true},
+		"the file empties":  {before: "environment: {A: a}", after: "environment: {A: ''}", stops: true},
+		"it has a new one":  {before: "environment: {A: $KEY}", env: []string{"KEY=new"}},
+		"the file drops it": {before: "environment: {A: $KEY}", after: "environment: {}"},
+		"it never had one":  {before: "command: $KEYS", after: "command: $KEYS $KEY", unset: true},
+	} {
+		read := func(fields string, env ...string) revision.Content {
+			text := strings.NewReader("services: {web: {image: web, " + fields + "}}")
+			return contentOf(t, compose.Source{Files: []string{"-"}, Stdin: text, Environ: append(env, "KEYS=1")})
+		}
+
+		s := plantest.New()
+		s.Apply(t, s.PlanContent(read(c.before, "KEY=1"), false))
+		next := read(cmp.Or(c.after, c.before), c.env...)
+		if c.unset {
+			next.Unset = []string{"KEY"}
+		}
+
+		risks := s.PlanContent(next, false).Risks()
+		if slices.ContainsFunc(risks, func(r cluster.Risk) bool { return r.Stops(cluster.ByHand) }) != c.stops {
+			t.Errorf("%s: the risks are %v", name, risks)
+		}
 	}
 }

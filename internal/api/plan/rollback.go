@@ -49,6 +49,13 @@ func (s *State) RollbackTarget(stack string, number int, o cluster.OrderOptions)
 		return nil, errs.NotFoundf("stack %s has no revisions: they begin with its next 'skep stack deploy'", stack)
 	}
 
+	// A script that rolls back after a failed deploy must not replace the version that works.
+	attempt := s.History.Find(func(r *cluster.Revision) bool { return r.Cause != cluster.ByRestart })
+	if number == 0 && attempt.FailedToBuildByHand() {
+		return nil, errs.Invalidf("revision %d has failed to build, and has changed nothing: "+
+			"to go back from what runs, name a revision of 'skep stack history %s'", attempt.Number, stack)
+	}
+
 	// After a rollback, --data is for its revision, and a restore that has failed is repeated as it was.
 	last := s.History.Find(func(r *cluster.Revision) bool {
 		return r.Cause != cluster.ByRestart && (r.Applied || len(r.Restores) > 0)

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // State is what a plan knows of a stack.
@@ -19,6 +20,9 @@ type State struct {
 	Record *cluster.Stack
 	// Obstacle is asked about the host names of the record. If it is nil, all are free.
 	Obstacle Obstacle
+	// RoutesAfter returns the routes of the whole swarm after some writes, by the names of their services. The writes
+	// are by name too, with nil for a removal.
+	RoutesAfter func(writes map[string]*swarm.ServiceSpec) map[string]*route.Service
 
 	History cluster.History
 	Now     time.Time

@@ -42,10 +42,11 @@ type buildFlags struct {
 	all     bool   // --build
 	node    string // --build-node
 
-	named  bool         // services with both build and image are built too, if their source has changed
-	before func() error // is called before each build
-	warn   func(string)
-	done   map[string]string // the digests of this deploy's builds; see buildKey
+	named   bool         // services with both build and image are built too, if their source has changed
+	rebuild bool         // what is built is built again, on the newest base images
+	before  func() error // is called before each build
+	warn    func(string)
+	done    map[string]string // the digests of this deploy's builds; see buildKey
 
 	dryRun, quiet bool
 	diff          bool   // the plan is only shown, to a client that need not be able to deploy
@@ -54,6 +55,9 @@ type buildFlags struct {
 
 // unbuiltTag stands in a plan for the image that a deploy would build.
 const unbuiltTag = ":to-be-built"
+
+// reuses reports whether an earlier build of the same source counts.
+func (f *buildFlags) reuses() bool { return !f.all && !f.rebuild }
 
 // buildImages gives the services that are built their images. A source that a revision has built already is not built again.
 func (f *buildFlags) buildImages(ctx context.Context, user caller, want *compose.Stack, facts *swarmFacts, resolve string) error {
@@ -76,7 +80,7 @@ func (f *buildFlags) buildImages(ctx context.Context, user caller, want *compose
 	if len(want.Obstacles) > 0 {
 		return f.before() // it returns the obstacles together with the errors of the plan
 	}
-	if len(todo) > 1 && !f.all {
+	if len(todo) > 1 && f.reuses() {
 		facts.images = availableBuilds(ctx, user.api, facts)
 	}
 	for _, s := range todo {
@@ -166,7 +170,8 @@ func (f *buildFlags) buildImage(ctx context.Context, user caller, s *compose.Ser
 	if sum != "" {
 		s.Source = site.arch + ":" + sum
 	}
-	if image := builtFrom(facts.state, s, facts.Seal != nil); image != "" && !f.all && available(ctx, user.api, facts, image) {
+	image := builtFrom(facts.state, s, facts.Seal != nil)
+	if image != "" && f.reuses() && available(ctx, user.api, facts, image) {
 		task.ContainerSpec.Image = image
 		return nil
 	}
@@ -209,13 +214,21 @@ func (f *buildFlags) build(ctx context.Context, user caller, s *compose.Service,
 	}
 	fmt.Fprintf(user.out, "Building %s on %s\n", s.Name, site.hostname)
 	facts.freshUntil = time.Time{} // a build takes long, so the plan must read the swarm's state again
+
+	// The service keeps its own options, so that later deploys of the same source reuse this image.
+	b := *s.Build
+	b.Pull = b.Pull || f.rebuild
 	if facts.Seal != nil {
-		digest, err = f.builder.BuildSealed(ctx, user.docker, facts.stack, s.Build, site.nodeID, f.quiet)
+		digest, err = f.builder.BuildSealed(ctx, user.docker, facts.stack, &b, site.nodeID, f.quiet)
 	} else {
-		digest, err = f.builder.Build(ctx, user.docker, s.Build, site.nodeID, f.quiet)
+		digest, err = f.builder.Build(ctx, user.docker, &b, site.nodeID, f.quiet)
 	}
+	if err != nil {
+		return "", asBuildError(ctx, facts.stack, s, err)
+	}
+
 	f.done[key] = digest
-	return digest, err
+	return digest, nil
 }
 
 // buildKey is equal for builds with the same result. A name counts only if the files have chosen it, or if the build has

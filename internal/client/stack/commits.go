@@ -22,12 +22,15 @@ Without TAG or COMMIT, this deploys the newest commit of the branch again, which
 undoes changes and rollbacks by hand. --current applies what 'skep stack set' has
 changed to the commit that should run, and so keeps a rollback.
 
+An image is built only if its source has changed. --build builds all again, on
+the newest version of their base images, and so does the push of an empty commit.
+
 The next push replaces a tag or commit, unless the stack is paused. The exit
 code is 2 if the commit is not deployed.`
 
 func redeployCommand(docker command.Cli) *cobra.Command {
 	w := runWaiter{docker: docker}
-	var current bool
+	var current, rebuild bool
 	cmd := &cobra.Command{
 		Use: "redeploy [OPTIONS] STACK [TAG|COMMIT]", Short: "Deploy a commit of a stack that follows git", Long: redeployLong,
 		Args: dockercli.RequiresRangeArgs(1, 2),
@@ -41,13 +44,10 @@ func redeployCommand(docker command.Cli) *cobra.Command {
 			case len(args) == 2 && (current || ref == ""):
 				return errs.Invalidf("name a tag or commit, or use --current")
 			case current || ref != "":
-				err = callStack(ctx, docker, "POST", w.stack, "commit", skepapi.CommitRequest{Ref: ref}, nil)
+				request := skepapi.CommitRequest{Ref: ref, Rebuild: rebuild}
+				err = callStack(ctx, docker, "POST", w.stack, "commit", request, nil)
 			default:
-				all, _ := gitStatuses(ctx, docker.Client()) // the next call reports the error
-				st := findStatus(all, w.stack)
-				if err = callStack(ctx, docker, "POST", w.stack, "redeploy", nil, nil); err == nil && st.Wanted != "" && st.Wanted != newestHead(st) {
-					fmt.Fprintf(docker.Err(), "This ends any rollback, and replaces commit %.7s.\n", st.Wanted)
-				}
+				err = redeployHead(ctx, docker, w.stack, rebuild)
 			}
 			if err != nil {
 				return err
@@ -58,7 +58,28 @@ func redeployCommand(docker command.Cli) *cobra.Command {
 	w.addFlags(cmd.Flags())
 	w.addFormat(cmd.Flags())
 	cmd.Flags().BoolVar(&current, "current", false, "Deploy the commit that should run, also after a rollback, with the present values")
+	cmd.Flags().BoolVar(&rebuild, "build", false, "Build all images again, on the newest version of their base images")
 	return cmd
+}
+
+// redeployHead asks for the newest commit of a stack's branch, and says if that replaces another one.
+func redeployHead(ctx context.Context, docker command.Cli, stack string, rebuild bool) error {
+	all, _ := gitStatuses(ctx, docker.Client()) // the next call reports the error
+	st := findStatus(all, stack)
+
+	route := "redeploy"
+	if rebuild {
+		route += "?build=1"
+	}
+	if err := callStack(ctx, docker, "POST", stack, route, nil, nil); err != nil {
+		return err
+	}
+
+	if st.Wanted != "" && st.Wanted != newestHead(st) {
+		fmt.Fprintf(docker.Err(), "This ends any rollback, and replaces commit %.7s.\n", st.Wanted)
+	}
+
+	return nil
 }
 
 // newestHead returns the last commit that was run as the head of the branch, or "".

@@ -52,7 +52,7 @@ func copyCommand(docker command.Cli) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&until, "time", "", `Copy the newest backups up to this time in UTC ("2026-03-01 12:00"), or at least this old ("24h")`)
 	flags.BoolVar(&run.dryRun, "dry-run", false, "Print what would change, and change nothing")
-	flags.BoolVarP(&run.yes, "yes", "y", false, "Do not ask before the data of NAME is replaced, and accept the risks")
+	run.addAccepting(flags, "Do not ask before the data of NAME is replaced, and accept the risks")
 	flags.BoolVarP(&run.quiet, "quiet", "q", false, "Suppress progress output")
 	flags.DurationVar(&run.timeout, "timeout", 0, "Maximum time to wait until the services are ready; 0 for no limit")
 	run.addFormat(flags)
@@ -70,7 +70,7 @@ func (f *runFlags) submitFrom(ctx context.Context, docker command.Cli, stack str
 		return err
 	}
 
-	f.decideByHand(docker, false /* strict */, false /* remedy */)
+	f.decideByHand(docker, false /* strict */, s.Cause)
 	defer f.flush(docker.Err())
 
 	announced := false

@@ -33,6 +33,7 @@ type runFlags struct {
 	dryRun, confirm, detach, quiet bool
 	yes, sendAuth                  bool
 	timeout                        time.Duration
+	acceptedCodes                  riskCodes
 
 	source *sourceFlags // nil unless files are deployed
 	findings
@@ -91,15 +92,15 @@ for those that other services depend on. The leader carries the deploy out, so
 --timeout and Ctrl-C end only the wait. A new task gets visitors only after its
 site has answered, and a deploy that fails is rolled back.
 
-On a terminal it asks before it leaves data unmounted, removes a host name with
-visitors, a login or backups, or uses a new variable that is not set. Without a
-terminal, a risk to data stops it, unless --yes accepts that.
+On a terminal it asks before it takes a risk. A script is stopped by a risk to
+data, and by whatever opens a site, empties a variable or ends backups. --accept
+accepts one kind of risk, and --yes all.
 
 A service with "build" is built on the swarm if its source has changed, unless
 a registry has its "image". The nodes get the image from each other.
 
 The exit code is 0 if the stack is ready, 1 if it was refused or could not be
-changed, and 2 if the new version does not serve.`
+changed, and 2 if the new version cannot be built or does not serve.`
 
 // optionalStack accepts the name of a stack, or no argument. An empty name, as from an unset variable, is an error.
 func optionalStack(cmd *cobra.Command, args []string) error {
@@ -123,13 +124,13 @@ func deployCommand(docker command.Cli, read Reader, builder Builder) *cobra.Comm
 			}
 			src.builds.dryRun, src.builds.quiet, src.withholdsAuth = run.dryRun, run.quiet, !run.sendAuth
 			src.NoCommands = run.dryRun
-			run.decideByHand(docker, src.strict, false /* remedy */)
+			run.decideByHand(docker, src.strict, cluster.ByHand)
 			defer run.flush(docker.Err())
 
 			ctx, user := rawapi.KeepConnections(cmd.Context()), callerOf(docker)
 			want, err := src.want(ctx, user, cmp.Or(args...))
 			if err != nil {
-				return err
+				return run.recordFailedBuild(ctx, user.api, err)
 			}
 			return run.carryOut(ctx, docker, func(ctx context.Context) (*Deployment, error) { return src.plan(ctx, user, want) })
 		},
@@ -138,7 +139,7 @@ func deployCommand(docker command.Cli, read Reader, builder Builder) *cobra.Comm
 	src.addPinning(cmd.Flags())
 	src.addBuilding(cmd.Flags())
 	run.add(cmd.Flags())
-	cmd.Flags().BoolVarP(&run.yes, "yes", "y", false, "Accept the risks of the deploy")
+	run.addAccepting(cmd.Flags(), "Accept the risks of the deploy")
 	cmd.Flags().StringVar(&src.expires, "expires", "", `Remove a new stack with its volumes after this time, such as 72h or 3d; "never" keeps it`)
 	cmd.Flags().BoolVar(&src.prune, "prune", false, "Prune services and networks that are no longer referenced")
 	return cmd
@@ -149,11 +150,12 @@ func diffCommand(docker command.Cli, read Reader, builder Builder) *cobra.Comman
 	src.NoCommands = true
 
 	var run runFlags
-	var exitCode bool
+	var exitCode, deployed bool
 	cmd := &cobra.Command{
 		Use: "diff [OPTIONS] [STACK]", Short: "Show what a deploy would change",
 		Long: "Show what a deploy would change\n\n" +
-			"With STACK and without -c, show what has changed in the swarm since the last deploy,\nwhich deploying again would revert.",
+			"It reads the files that 'skep stack deploy' would read. --last-deploy needs none,\n" +
+			"and shows what has been changed in the swarm since the last deploy.",
 		Args: optionalStack,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			docker, err := run.withFormat(docker)
@@ -162,7 +164,12 @@ func diffCommand(docker command.Cli, read Reader, builder Builder) *cobra.Comman
 			}
 			defer src.flush(docker.Err())
 
-			plan, err := src.compare(rawapi.KeepConnections(cmd.Context()), callerOf(docker), cmp.Or(args...))
+			compare := src.compare
+			if deployed {
+				compare = src.compareWithLast
+			}
+
+			plan, err := compare(rawapi.KeepConnections(cmd.Context()), callerOf(docker), cmp.Or(args...))
 			if err != nil {
 				return err
 			}
@@ -181,15 +188,21 @@ func diffCommand(docker command.Cli, read Reader, builder Builder) *cobra.Comman
 	cmd.Flags().BoolVar(&src.prune, "prune", false, "Prune services and networks that are no longer referenced")
 	run.addFormat(cmd.Flags())
 	cmd.Flags().BoolVar(&exitCode, "exit-code", false, "Exit with 2 if anything would change")
+	cmd.Flags().BoolVar(&deployed, "last-deploy", false, "Compare with the stack's last deploy instead of the files")
 	return cmd
 }
 
-// compare returns the plan for `stack diff`: to the Compose files or, if only the stack is named, to its live revision.
-func (f *sourceFlags) compare(ctx context.Context, user caller, stack string) (*Deployment, error) {
-	if len(f.Files) == 0 && stack != "" {
-		return newDeployment(ctx, user.api, stack, skepapi.Submission{Cause: cluster.ByHand})
+// compareWithLast returns the plan that would undo what has been changed since the last deploy of a stack.
+func (f *sourceFlags) compareWithLast(ctx context.Context, user caller, stack string) (*Deployment, error) {
+	if stack == "" || len(f.Files)+len(f.EnvFiles)+len(f.Profiles) > 0 {
+		return nil, errs.Invalidf("--last-deploy needs the name of a stack, and reads no files")
 	}
 
+	return newDeployment(ctx, user.api, stack, skepapi.Submission{Cause: cluster.ByHand})
+}
+
+// compare returns the plan of a deploy of the files.
+func (f *sourceFlags) compare(ctx context.Context, user caller, stack string) (*Deployment, error) {
 	want, err := f.want(ctx, user, stack)
 	if err != nil {
 		return nil, err

@@ -116,7 +116,7 @@ func (e *export) plan(ctx context.Context, read Reader, file *writer.File, servi
 	have := *e.have
 	have.Services = slices.Concat(services, have.Services) // of two services with one name, the plan uses the first
 	want = revision.WithVersionNames(want, &have)
-	if err := pinImages(ctx, nil, want, &have, false /* sealed */, resolveNever); err != nil {
+	if _, err := pinImages(ctx, nil, want, &have, false /* sealed */, resolveNever); err != nil {
 		return nil, err
 	}
 	return plan.New(plan.Order{Content: &revision.Content{Stack: want}}, &plan.State{State: have}), nil

@@ -102,7 +102,7 @@ func TestTheExportOfDockersServicesChangesNothing(t *testing.T) {
 		resolve := func(ctx context.Context, image string) resolvedImage {
 			return resolveImage(ctx, otherPlatforms{}, configfile.New(""), image)
 		}
-		if err := pinImages(t.Context(), resolve, want, e.have, false /* sealed */, mode); err != nil {
+		if _, err := pinImages(t.Context(), resolve, want, e.have, false /* sealed */, mode); err != nil {
 			t.Fatal(err)
 		}
 		if p := planFor(want, e.have, false); p.Changes() {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/streams"
-	"github.com/moby/moby/client"
+	"github.com/spf13/pflag"
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/api/revision"
@@ -61,39 +61,103 @@ func (e riskError) Error() string {
 	return "nothing was changed, because of these risks:" + revision.RiskLines(e)
 }
 
-// decideByHand makes a command refuse risks if it is strict, and ask about them on a terminal. Without a terminal, a risk
-// to data stops it, unless it is a remedy, as a rollback is. The loss of a database in a container stops that too.
-// Other risks only become warnings.
-func (f *runFlags) decideByHand(docker command.Cli, strict, remedy bool) {
+// hint says how to accept the risks.
+func (e riskError) hint() string {
+	var flags []string
+	for _, r := range e {
+		if flag := "--accept " + string(r.Code); !slices.Contains(flags, flag) {
+			flags = append(flags, flag)
+		}
+	}
+
+	return "If that is intended, add " + strings.Join(flags, " ")
+}
+
+// riskCodes is the value of the flag --accept.
+type riskCodes []cluster.RiskCode
+
+// Set implements pflag.Value.
+func (c *riskCodes) Set(list string) error {
+	for code := range strings.SplitSeq(list, ",") {
+		if !slices.Contains(cluster.RiskCodes(), cluster.RiskCode(code)) {
+			return fmt.Errorf("no risk has the code %.64q: the codes are %s", code, new(riskCodes(cluster.RiskCodes())))
+		}
+
+		*c = append(*c, cluster.RiskCode(code))
+	}
+
+	return nil
+}
+
+// String implements pflag.Value.
+func (c *riskCodes) String() string {
+	var all []string
+	for _, code := range *c {
+		all = append(all, string(code))
+	}
+
+	return strings.Join(all, ", ")
+}
+
+// Type implements pflag.Value.
+func (*riskCodes) Type() string { return "code" }
+
+// addAccepting adds the flags that accept risks. yesUsage describes --yes.
+func (f *runFlags) addAccepting(flags *pflag.FlagSet, yesUsage string) {
+	flags.BoolVarP(&f.yes, "yes", "y", false, yesUsage)
+	flags.Var(&f.acceptedCodes, "accept", "Accept the risks with this code, such as login-removed")
+}
+
+// decideByHand lets --accept accept risks. The others are refused if the command is strict, and asked about on a
+// terminal. Without a terminal, those that stop a revision with the cause are refused, and the rest become warnings.
+func (f *runFlags) decideByHand(docker command.Cli, strict bool, cause cluster.Cause) {
 	f.decide = func(ctx context.Context, risks []cluster.Risk) ([]cluster.Risk, error) {
-		switch {
-		case strict:
-			return nil, riskError(risks)
-		case f.confirm, f.yes && f.dryRun: // the plan is printed with its risks, and --confirm asks then
-			return risks, nil
-		case f.yes:
-			for _, risk := range risks {
-				f.warn(risk.String())
+		var accepted, open riskError
+		for _, r := range risks {
+			if slices.Contains(f.acceptedCodes, r.Code) || f.yes && !strict {
+				accepted = append(accepted, r)
+			} else {
+				open = append(open, r)
 			}
-			f.flush(docker.Err()) // while the user can still interrupt
+		}
+		stopping := slices.DeleteFunc(slices.Clone(open), func(r cluster.Risk) bool { return !r.Stops(cause) })
+
+		switch {
+		case strict && len(open) > 0:
+			return nil, fmt.Errorf("%w\n%s", open, open.hint())
+		case f.confirm: // the plan is printed with its risks before the question
 			return risks, nil
 		case f.dryRun:
-			return nil, nil
-		case docker.In().IsTerminal() && docker.Out().IsTerminal():
+			return accepted, nil
+		case len(open) > 0 && docker.In().IsTerminal() && docker.Out().IsTerminal():
 			return risks, Ask(ctx, docker, "This has risks:"+revision.RiskLines(risks)+"\nContinue?")
-		case slices.ContainsFunc(risks, func(r cluster.Risk) bool { return r.OfData() && !remedy || r.Code == cluster.DataInContainer }):
-			return nil, fmt.Errorf("%w\nIf that is intended, add --yes", riskError(risks))
+		case len(stopping) > 0:
+			return nil, fmt.Errorf("%w\n%s", open, stopping.hint())
 		}
-		return nil, nil
+
+		for _, risk := range accepted {
+			f.warn(risk.String())
+		}
+		if len(accepted) > 0 {
+			f.flush(docker.Err()) // while the user can still interrupt
+		}
+
+		return accepted, nil
 	}
 }
 
-// routedServices returns the services that the gateway serves. It returns none if there is no gateway, or no answer.
-func routedServices(ctx context.Context, api client.APIClient) []skepapi.RoutedService {
+// routedServices returns the services that the gateway serves, and none if there is no gateway. It warns if that is not
+// known.
+func (r *rollout) routedServices(ctx context.Context) []skepapi.RoutedService {
 	var status skepapi.GatewayStatus
-	if rawapi.GetJSON(ctx, api, "/skep/gateway", &status) != nil || !status.Enabled {
+	if err := rawapi.GetJSON(ctx, r.plan.api, "/skep/gateway", &status); err != nil {
+		r.warn("the URLs and certificates of the stack were not checked: " + Message(err))
 		return nil
 	}
+	if !status.Enabled {
+		return nil
+	}
+
 	return status.Services
 }
 

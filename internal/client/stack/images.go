@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/distribution/reference"
 	"github.com/docker/cli/cli/command"
@@ -19,6 +20,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/confine"
+	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
 // The values of --resolve-image are Docker's.
@@ -37,54 +39,81 @@ type resolvedImage struct {
 	known     bool // the registry has answered
 	// refusal says why a sealed stack cannot get the image, unless a service has it already.
 	refusal error
+	// err says why the registry has not answered.
+	err error
 }
 
-// pinImages adds to each image the digest that its registry returns, so that a plan shows what will
-// run. If the registry does not answer, or mode skips it, the service keeps its present image,
-// unless the file names another one.
-func pinImages(ctx context.Context, resolve func(context.Context, string) resolvedImage, want *compose.Stack, have *revision.State,
-	sealed bool, mode string,
-) error {
-	found := map[string]*resolvedImage{}
-	// A moved tag must not upgrade a database, since that cannot be undone.
-	pinned := func(s *compose.Service) bool {
-		return !s.PullAlways && have.IsDatabase(s) && keepsImage(sealed, have.Service(s.Spec.Name), &s.Spec)
+// uncheckedError refuses to keep the digest of a service, since its tag may have moved.
+type uncheckedError struct {
+	service, image string // image has the digest
+	cause          error
+}
+
+func (e uncheckedError) Error() string {
+	name, _, _ := strings.Cut(e.image, "@")
+
+	return fmt.Sprintf("service %s: nothing was changed, because the registry has not said whether %s has a newer "+
+		"image: %s\nIf that needs a login, add one. To keep the image that runs, write it as %s",
+		e.service, name, Message(e.cause), e.image)
+}
+
+// registryPauses are the pauses between the requests to a registry that seems to be down.
+var registryPauses = []time.Duration{2 * time.Second, 8 * time.Second}
+
+// resolver asks about an image.
+type resolver func(ctx context.Context, image string) resolvedImage
+
+// patiently asks about an image, and asks again while its registry seems to be down.
+func (resolve resolver) patiently(ctx context.Context, image string) resolvedImage {
+	answer := resolve(ctx, image)
+
+	for _, pause := range registryPauses {
+		down := answer.err != nil && revision.IsRegistryOutage("registry: "+answer.err.Error())
+		if !down || poll.Sleep(ctx, pause) != nil {
+			break
+		}
+
+		answer = resolve(ctx, image)
 	}
 
-	ask, askCtx := errgroup.WithContext(ctx)
-	ask.SetLimit(maxRequests)
-	for _, s := range want.Services {
-		name, old := s.Spec.TaskTemplate.ContainerSpec.Image, have.Service(s.Spec.Name)
-		unchanged := keepsImage(sealed, old, &s.Spec)
-		// No registry is asked about an image that is built, that the service already runs by its digest, that was
-		// asked about for another service, or that mode skips.
-		if s.Built || pinned(&s) || runsDigest(old, name) || found[name] != nil || mode == resolveNever || mode == resolveChanged && unchanged {
-			continue
-		}
-		p := &resolvedImage{}
-		found[name] = p
-		ask.Go(func() error {
-			*p = resolve(askCtx, name)
-			return nil
-		})
+	return answer
+}
+
+// pinImages adds to each image the digest that its registry returns, so that a plan shows what will run. If mode skips
+// an image, the service keeps its present one, unless the file names another. If the registry does not answer, a digest
+// is not kept: the error is an uncheckedError. It returns the images that then stay without a digest, as they were.
+func pinImages(ctx context.Context, resolve resolver, want *compose.Stack, have *revision.State, sealed bool,
+	mode string,
+) (unchecked []string, _ error) {
+	found := lookUpImages(ctx, resolve, want, have, sealed, mode)
+	if err := ctx.Err(); err != nil {
+		return nil, err
 	}
-	if err := ask.Wait(); err != nil {
-		return err
-	}
+
 	for i := range want.Services {
 		s := &want.Services[i]
 		t, old := &s.Spec.TaskTemplate, have.Service(s.Spec.Name)
-		p := found[t.ContainerSpec.Image]
-		if pinned(s) {
+		p, keeps := found[t.ContainerSpec.Image], keepsImage(sealed, old, &s.Spec)
+		if keepsDatabase(s, have, sealed) {
 			p = nil
 		}
+
+		if p != nil && p.err != nil && followsTag(s, have, sealed, mode) {
+			present := old.Spec.TaskTemplate.ContainerSpec.Image
+			if strings.Contains(present, "@") {
+				return nil, uncheckedError{service: s.Name, image: present, cause: p.err}
+			}
+			unchecked = append(unchecked, present)
+		}
+
+		refused := p != nil && p.refusal != nil && !runs(old, p.image)
 		switch {
 		case s.Built:
-		case p != nil && p.refusal != nil && !runs(old, p.image) && (p.known || !keepsImage(sealed, old, &s.Spec)):
-			return fmt.Errorf("service %s: %w", s.Name, p.refusal)
+		case refused && (p.known || !keeps):
+			return nil, fmt.Errorf("service %s: %w", s.Name, p.refusal)
 		case p != nil && p.known && !runsDigest(old, t.ContainerSpec.Image):
 			t.ContainerSpec.Image, t.Placement.Platforms = p.image, p.platforms
-		case keepsImage(sealed, old, &s.Spec):
+		case keeps:
 			t.ContainerSpec.Image = old.Spec.TaskTemplate.ContainerSpec.Image
 			if old.Spec.TaskTemplate.Placement != nil {
 				t.Placement.Platforms = old.Spec.TaskTemplate.Placement.Platforms
@@ -93,7 +122,61 @@ func pinImages(ctx context.Context, resolve func(context.Context, string) resolv
 			t.ContainerSpec.Image = withTag(t.ContainerSpec.Image)
 		}
 	}
-	return ctx.Err()
+	slices.Sort(unchecked)
+
+	return slices.Compact(unchecked), nil
+}
+
+// lookUpImages asks about the images of a stack, and returns the answers by the names in its files.
+func lookUpImages(ctx context.Context, resolve resolver, want *compose.Stack, have *revision.State, sealed bool,
+	mode string,
+) map[string]*resolvedImage {
+	needed := map[string]bool{} // by image; true if the deploy fails without an answer
+	for i := range want.Services {
+		s := &want.Services[i]
+		name, old := s.Spec.TaskTemplate.ContainerSpec.Image, have.Service(s.Spec.Name)
+		settled := s.Built || keepsDatabase(s, have, sealed) || runsDigest(old, name)
+		skipped := mode == resolveNever || mode == resolveChanged && keepsImage(sealed, old, &s.Spec)
+		if settled || skipped {
+			continue
+		}
+
+		pinned := followsTag(s, have, sealed, mode) && strings.Contains(old.Spec.TaskTemplate.ContainerSpec.Image, "@")
+		needed[name] = needed[name] || pinned
+	}
+
+	var ask errgroup.Group
+	ask.SetLimit(maxRequests)
+	found := map[string]*resolvedImage{}
+	for name, needsAnswer := range needed {
+		answer, lookUp := &resolvedImage{}, resolve
+		if needsAnswer {
+			lookUp = resolve.patiently
+		}
+
+		found[name] = answer
+		ask.Go(func() error {
+			*answer = lookUp(ctx, name)
+			return nil
+		})
+	}
+	_ = ask.Wait() // each answer has its error
+
+	return found
+}
+
+// keepsDatabase reports whether a service is a database that keeps its digest. A moved tag must not upgrade it, since
+// that cannot be undone.
+func keepsDatabase(s *compose.Service, have *revision.State, sealed bool) bool {
+	return !s.PullAlways && have.IsDatabase(s) && keepsImage(sealed, have.Service(s.Spec.Name), &s.Spec)
+}
+
+// followsTag reports whether a service runs the tag that its file names, so that only the registry knows whether it has
+// to change.
+func followsTag(s *compose.Service, have *revision.State, sealed bool, mode string) bool {
+	hasTag := !s.Built && !strings.Contains(s.Spec.TaskTemplate.ContainerSpec.Image, "@")
+
+	return hasTag && mode == resolveAlways && keepsImage(sealed, have.Service(s.Spec.Name), &s.Spec)
 }
 
 // keepsImage reports whether a service may keep the digest that it has. An image that a limited client has chosen is
@@ -139,15 +222,17 @@ func withTag(image string) string {
 }
 
 func resolveImage(ctx context.Context, api client.APIClient, cfg *configfile.ConfigFile, image string) resolvedImage {
-	out := resolvedImage{image: withTag(image)}
+	tagged := withTag(image)
 	auth, err := command.RetrieveAuthTokenFromImage(cfg, image)
 	if err != nil {
-		return out
+		return resolvedImage{image: tagged, err: err}
 	}
-	r, err := api.DistributionInspect(ctx, out.image, client.DistributionInspectOptions{EncodedRegistryAuth: auth})
+
+	r, err := api.DistributionInspect(ctx, tagged, client.DistributionInspectOptions{EncodedRegistryAuth: auth})
 	if err != nil {
-		return out
+		return resolvedImage{image: tagged, err: err}
 	}
+
 	return resolvedAs(image, r.DistributionInspect)
 }
 

@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,10 +30,7 @@ func TestASealedStackKeepsItsDigestWhenAFileChanges(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	down := func(context.Context, string) resolvedImage {
-		return resolvedImage{refusal: errors.New("the registry is down")}
-	}
-	err = pinImages(t.Context(), down, plan.Stack, &p.swarm.State.State, true /* sealed */, resolveAlways)
+	_, err = pinImages(t.Context(), nil, plan.Stack, &p.swarm.State.State, true /* sealed */, resolveChanged)
 	if got := plan.Stack.Services[0].Spec.TaskTemplate.ContainerSpec.Image; err != nil || got != "i@sha256:1" {
 		t.Errorf("the image is %s: %v", got, err)
 	}
@@ -67,6 +65,66 @@ func TestADeployDoesNotUpgradeADatabaseByItsTag(t *testing.T) {
 			db, tool := got.Service("app_db").Spec.TaskTemplate.ContainerSpec, got.Service("app_tool").Spec.TaskTemplate.ContainerSpec
 			if db.Image != want || tool.Image != "i:1@"+moved.String() {
 				t.Errorf("%s: the database has %s, and the tool %s", fields, db.Image, tool.Image)
+			}
+		})
+	}
+}
+
+func TestADeployKeepsNoImageThatItHasNotChecked(t *testing.T) {
+	const file = `{services: {app: {%s, volumes: ["data:/d"]}}, volumes: {data: {}}}`
+	const tag = `image: "i:1"`
+	old, moved := "i:1@"+digest.FromString("old").String(), "i:1@"+digest.FromString("new").String()
+	down, denied := errors.New("connection refused"), errors.New("unauthorized")
+
+	for name, c := range map[string]struct {
+		fields, runs, mode string
+		database           bool
+		errs               []error // of the first requests
+		want               string  // empty if the deploy fails
+		unchecked          bool
+		requests           int
+	}{
+		"no login":       {fields: tag, runs: old, errs: []error{denied}, requests: 1},
+		"an outage":      {fields: tag, runs: old, errs: []error{down, down, down}, requests: 3},
+		"a short outage": {fields: tag, runs: old, errs: []error{down}, want: moved, requests: 2},
+		"only nodes have it": {
+			fields: tag, runs: "i:1", errs: []error{down}, want: "i:1", unchecked: true, requests: 1,
+		},
+		"another tag":          {fields: `image: "i:2"`, runs: old, errs: []error{down}, want: "i:2", requests: 1},
+		"a digest in the file": {fields: "image: " + old, runs: old, want: old},
+		"only changed images":  {fields: tag, runs: old, mode: resolveChanged, want: old},
+		"a database":           {fields: tag, runs: old, database: true, want: old},
+		"a database that pulls": {
+			fields: tag + ", pull_policy: always", runs: old, database: true, errs: []error{denied}, requests: 1,
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := plantest.New()
+			deploy(t, s, fmt.Sprintf(file, tag), false)
+			s.Services[0].Spec.TaskTemplate.ContainerSpec.Image = c.runs
+			if c.database {
+				s.Volumes = []skepapi.NodeVolume{{Name: "app_data", Database: "MySQL"}}
+			}
+
+			requests := 0
+			resolve := func(_ context.Context, image string) resolvedImage {
+				requests++
+				if requests <= len(c.errs) {
+					return resolvedImage{image: image, err: c.errs[requests-1]}
+				}
+				return resolvedImage{image: moved, known: true}
+			}
+
+			want := stackOf(t, fmt.Sprintf(file, c.fields))
+			mode := cmp.Or(c.mode, resolveAlways)
+			unchecked, err := pinImages(t.Context(), resolve, want, &s.State.State, false /* sealed */, mode)
+			got := want.Services[0].Spec.TaskTemplate.ContainerSpec.Image
+			if errors.As(err, new(uncheckedError)) {
+				got = ""
+			}
+
+			if got != c.want || (len(unchecked) > 0) != c.unchecked || requests != c.requests {
+				t.Errorf("%s: image %q, unchecked %v, %d requests, error %v", name, got, unchecked, requests, err)
 			}
 		})
 	}

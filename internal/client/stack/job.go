@@ -49,6 +49,7 @@ func (j Job) deploy(ctx context.Context) error {
 	src := sourceFlags{reader: j.Read, resolve: resolveAlways, prune: true, missing: j.Missing, acceptedSeeds: j.AcceptedSeeds}
 	run := runFlags{source: &src}
 	src.findings, src.builds = &run.findings, buildFlags{builder: j.Builder, commit: j.Commit[:7], named: true}
+	src.builds.rebuild = j.Rebuild
 	defer run.flush(j.Docker.Err())
 	if err := j.enterProject(ctx, &src); err != nil {
 		return err

@@ -15,7 +15,8 @@ func TestACommitDoesNotDropTheValuesOfAMissingEnvFile(t *testing.T) {
 	p := newProject(t, ".env=IP=127.0.0.1\nPASSWORD=x")
 	p.deploy(`services: {db: {image: i, ports: ["${IP}:3306:3306"], environment: {PASSWORD: $PASSWORD, DEBUG: $DEBUG}}}`)
 	for env, refused := range map[string]bool{
-		"PASSWORD=x": true, "IP=127.0.0.1": true, "IP=127.0.0.1\nPASSWORD=y": false, "IP=\nPASSWORD=\nDEBUG=": false,
+		"PASSWORD=x": true, "IP=127.0.0.1": true, "IP=127.0.0.1\nPASSWORD=y": false,
+		"IP=\nPASSWORD=x\nDEBUG=": false, "IP=127.0.0.1\nPASSWORD=": true,
 	} {
 		p.write(".env=" + env)
 		files, loadErr := reader.Load(t.Context(), "app", compose.Source{})

@@ -46,7 +46,7 @@ func keepCommand(docker command.Cli) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&from, "from", "", "Id of the container whose database counts, if several have one")
 	flags.BoolVar(&run.dryRun, "dry-run", false, "Print what would change, and change nothing")
-	flags.BoolVarP(&run.yes, "yes", "y", false, "Give up the databases of the other containers that are replaced")
+	run.addAccepting(flags, "Give up the databases of the other containers that are replaced")
 	flags.BoolVarP(&run.quiet, "quiet", "q", false, "Suppress progress output")
 	flags.DurationVar(&run.timeout, "timeout", readiness.DefaultTimeout, "Maximum time to wait until the services are ready; 0 for no limit")
 
@@ -54,7 +54,7 @@ func keepCommand(docker command.Cli) *cobra.Command {
 }
 
 func (f *runFlags) keep(ctx context.Context, docker command.Cli, stack string, services []string, from string) error {
-	f.decideByHand(docker, false /* strict */, false /* remedy */)
+	f.decideByHand(docker, false /* strict */, cluster.ByRestart)
 	defer f.flush(docker.Err())
 
 	err := f.carryOut(ctx, docker, func(ctx context.Context) (*Deployment, error) {

@@ -122,7 +122,7 @@ func (c Client) DeferredValues(ctx context.Context, stack string, stored cluster
 
 // applyValues gives a stack its pending values, and waits as run says. It returns the services that it has written.
 func (f *runFlags) applyValues(ctx context.Context, docker command.Cli, stack string) (written []string, err error) {
-	f.decideByHand(docker, false /* strict */, false /* remedy */)
+	f.decideByHand(docker, false /* strict */, cluster.ByValues)
 	defer f.flush(docker.Err())
 
 	err = f.carryOut(ctx, docker, func(ctx context.Context) (*Deployment, error) {
@@ -146,9 +146,11 @@ func (f *runFlags) applyValues(ctx context.Context, docker command.Cli, stack st
 
 // applyAll is `stack set --apply`. It fails if one of the values that the command has changed needs a deploy. If changed
 // is nil, that holds for all.
-func applyAll(ctx context.Context, docker command.Cli, stack string, in skepapi.DeployInput, changed *skepapi.ValuesChange, yes bool) error {
-	run := runFlags{yes: yes, timeout: readiness.DefaultTimeout}
-	if _, err := run.applyValues(ctx, docker, stack); err != nil {
+func (f *runFlags) applyAll(ctx context.Context, docker command.Cli, stack string, in skepapi.DeployInput,
+	changed *skepapi.ValuesChange,
+) error {
+	f.timeout = readiness.DefaultTimeout
+	if _, err := f.applyValues(ctx, docker, stack); err != nil {
 		return err
 	}
 

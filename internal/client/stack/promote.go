@@ -43,7 +43,7 @@ func promoteCommand(docker command.Cli) *cobra.Command {
 	flags := cmd.Flags()
 	run.add(flags)
 	flags.Lookup("with-registry-auth").Hidden = true
-	flags.BoolVarP(&run.yes, "yes", "y", false, "Accept the risks")
+	run.addAccepting(flags, "Accept the risks")
 	flags.BoolVar(&s.OwnRights, "own-rights", false, "Apply a limited client's revision with your rights; check it with --dry-run first")
 
 	return cmd

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/containerd/errdefs"
 	dockercli "github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
@@ -35,7 +36,7 @@ func restartCommand(docker command.Cli) *cobra.Command {
 				return err
 			}
 			s.Services = args[1:]
-			run.decideByHand(docker, false /* strict */, false /* remedy */)
+			run.decideByHand(docker, false /* strict */, cluster.ByRestart)
 			defer run.flush(docker.Err())
 
 			ctx := rawapi.KeepConnections(cmd.Context())
@@ -50,7 +51,7 @@ func restartCommand(docker command.Cli) *cobra.Command {
 	cmd.Flags().BoolVarP(&run.quiet, "quiet", "q", false, "Suppress progress output")
 	cmd.Flags().DurationVar(&run.timeout, "timeout", readiness.DefaultTimeout, "Maximum time to wait until the services are ready; 0 for no limit")
 	cmd.Flags().BoolVar(&s.RunJobs, "run-jobs", false, "Run the hooks of the services")
-	cmd.Flags().BoolVarP(&run.yes, "yes", "y", false, "Accept the risks, such as the loss of a database that is in no volume")
+	run.addAccepting(cmd.Flags(), "Accept the risks, such as the loss of a database that is in no volume")
 	return cmd
 }
 
@@ -71,6 +72,10 @@ func (f *runFlags) restart(ctx context.Context, docker command.Cli, stack string
 // that are refused or have failed before stay pending, so that they cannot keep a stack from being restarted.
 func (f *runFlags) restartAll(ctx context.Context, docker command.Cli, stack string, s skepapi.Submission) error {
 	in, err := readValues(ctx, docker.Client(), stack, false)
+	if err != nil && !errdefs.IsPermissionDenied(err) { // a client that has a part of the stack has no values
+		f.warn("the pending values cannot be read, and are not applied: " + Message(err))
+	}
+
 	applies := len(pendingNames(in.Pending, skepapi.NotApplied)) > 0 && len(pendingNames(in.Pending, skepapi.Undone)) == 0
 	if err == nil && applies {
 		if _, err = planValues(ctx, docker.Client(), stack, skepapi.ValuesChange{}); err != nil {

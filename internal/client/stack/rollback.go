@@ -51,7 +51,7 @@ func rollbackCommand(docker command.Cli) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			run.decideByHand(docker, false /* strict */, true /* remedy */)
+			run.decideByHand(docker, false /* strict */, cluster.ByRollback)
 			defer run.flush(docker.Err())
 
 			mustAsk := o.Data
@@ -72,7 +72,7 @@ func rollbackCommand(docker command.Cli) *cobra.Command {
 	run.add(cmd.Flags())
 	cmd.Flags().BoolVar(&o.Data, "data", false, "Also restore the data that the revision had, from the backups before the next migration")
 	cmd.Flags().BoolVar(&o.RunJobs, "run-jobs", false, "Run the hooks and jobs of the revision")
-	cmd.Flags().BoolVarP(&run.yes, "yes", "y", false, "Do not ask before writes are given up, and accept the risks")
+	run.addAccepting(cmd.Flags(), "Do not ask before writes are given up, and accept the risks")
 	cmd.Flags().BoolVar(&o.OwnRights, "own-rights", false, "Apply a limited client's revision with your rights instead of its own; check it with --dry-run first")
 	return cmd
 }

@@ -100,8 +100,9 @@ func resolveSealed(ctx context.Context, user caller, stack, image string, withho
 	d, err := inspectSealed(ctx, user.api, stack, withTag(image), auth)
 	switch {
 	case err != nil:
-		return resolvedImage{image: withTag(image), refusal: refuse(": %s\nIf only the nodes have that image, an admin can allow it with --image "+
-			"of 'skep stack seal'.", strings.TrimPrefix(err.Error(), "Error response from daemon: "))}
+		refusal := refuse(": %s\nIf only the nodes have that image, an admin can allow it with --image "+
+			"of 'skep stack seal'.", strings.TrimPrefix(err.Error(), "Error response from daemon: "))
+		return resolvedImage{image: withTag(image), refusal: refusal, err: err}
 	case d.Descriptor.Digest == "":
 		return resolvedImage{image: withTag(image)}
 	}

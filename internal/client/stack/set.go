@@ -3,7 +3,6 @@ package stack
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -42,9 +41,10 @@ type EnvReader func(file string) (map[string]string, error)
 
 type setFlags struct {
 	envFiles, secrets, logins, remove []string
-	service, backup, format           string
+	service, backup                   string
 	hosts                             hostFlags
-	previews, apply, yes              bool
+	previews, apply                   bool
+	deploy                            runFlags // of --apply, with the format
 }
 
 func setCommand(docker command.Cli, readEnv EnvReader) *cobra.Command {
@@ -66,8 +66,8 @@ func setCommand(docker command.Cli, readEnv EnvReader) *cobra.Command {
 	flags.StringVar(&f.backup, "backup", "", `Back up the stack's named volumes on a schedule, such as @daily; "" removes it`)
 	flags.BoolVar(&f.previews, "previews", false, "Set or list the values of the stack's previews instead")
 	flags.BoolVar(&f.apply, "apply", false, "Give the pending values to the running services, and wait until they are ready")
-	flags.BoolVarP(&f.yes, "yes", "y", false, "Accept the risks of --apply")
-	addJSONFlag(flags, &f.format)
+	f.deploy.addAccepting(flags, "Accept the risks of --apply")
+	flags.StringVar(&f.deploy.format, "format", "table", `"json" prints the list, or the revision of --apply, as JSON`)
 	return cmd
 }
 
@@ -79,7 +79,8 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 		return errs.Invalidf("--apply is for one stack: run 'skep stack set PREVIEW --apply' for each preview")
 	}
 
-	if err := checkJSONFlag(f.format); err != nil {
+	docker, err := f.deploy.withFormat(docker)
+	if err != nil {
 		return err
 	}
 
@@ -121,7 +122,7 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 	case changes:
 		return f.afterChange(ctx, docker, stack, c)
 	case f.apply:
-		return applyAll(ctx, docker, stack, old, nil, f.yes)
+		return f.deploy.applyAll(ctx, docker, stack, old, nil)
 	case hosts.changesSettings():
 		return nil
 	}
@@ -141,8 +142,7 @@ func (f *setFlags) afterChange(ctx context.Context, docker command.Cli, stack st
 		return err
 	}
 	if !now.Deployed {
-		printUndeployed(ctx, docker, stack, now)
-		return nil
+		return f.reportUndeployed(ctx, docker, stack, now)
 	}
 
 	fmt.Fprintln(docker.Out(), "Saved.")
@@ -154,22 +154,30 @@ func (f *setFlags) afterChange(ctx context.Context, docker command.Cli, stack st
 	}
 
 	if f.apply {
-		return applyAll(ctx, docker, stack, now, &c, f.yes)
+		return f.deploy.applyAll(ctx, docker, stack, now, &c)
 	}
 	printPending(docker.Out(), stack, now)
 
 	return nil
 }
 
-// printUndeployed says when a stack without a live revision gets its values.
-func printUndeployed(ctx context.Context, docker command.Cli, stack string, in skepapi.DeployInput) {
+// reportUndeployed says when a stack without a live revision gets its values. That fails --apply, unless nothing runs.
+func (f *setFlags) reportUndeployed(ctx context.Context, docker command.Cli, stack string,
+	in skepapi.DeployInput,
+) error {
 	deployed, err := countStacks(ctx, docker.Client())
-	if err == nil && deployed[stack] == 0 && !in.Follows { // the name may be mistyped
+	isEmpty := err == nil && deployed[stack] == 0
+
+	switch {
+	case isEmpty && !in.Follows: // the name may be mistyped
 		fmt.Fprintf(docker.Out(), "Saved. There is no stack %s yet: it gets this with its first deploy.\n", stack)
-		return
+	case f.apply && !isEmpty:
+		return notWorking("saved, but not applied: the stack has no revision, and needs " + nextDeploy(stack, in))
+	default:
+		fmt.Fprintf(docker.Out(), "Saved. The stack gets this with %s.\n", nextDeploy(stack, in))
 	}
 
-	fmt.Fprintf(docker.Out(), "Saved. The stack gets this with %s.\n", nextDeploy(stack, in))
+	return nil
 }
 
 func (f *setFlags) addRemovals(c *skepapi.ValuesChange, old skepapi.DeployInput) error {
@@ -275,8 +283,8 @@ func (f *setFlags) list(ctx context.Context, docker command.Cli, stack string, v
 		}
 	}
 
-	if f.format == "json" {
-		return json.NewEncoder(docker.Out()).Encode(struct {
+	if f.deploy.result != nil {
+		return f.deploy.printResult(struct {
 			cluster.StackValues
 			Pending  []skepapi.PendingValue `json:",omitempty"`
 			Settings skepapi.StackSettings  `json:",omitzero"`

@@ -210,7 +210,8 @@ func (f *sourceFlags) examineUnbuilt(ctx context.Context, api client.APIClient, 
 		task := &draft.Services[i].Spec.TaskTemplate
 		task.Placement = new(*task.Placement)
 	}
-	found = cmp.Or(found, pinImages(ctx, nil /* resolve */, draft, have, f.facts.Seal != nil, resolveNever))
+	_, pinErr := pinImages(ctx, nil /* resolve */, draft, have, f.facts.Seal != nil, resolveNever)
+	found = cmp.Or(found, pinErr)
 
 	d, err := f.planContent(ctx, api, revision.Content{Stack: draft}, have)
 	if err != nil {
@@ -263,8 +264,9 @@ func (f *sourceFlags) plan(ctx context.Context, user caller, want *compose.Stack
 	revision.AssumeUnchanged(want, have)
 
 	versioned := revision.WithVersionNames(want, have)
+	var unchecked []string
 	if external == nil {
-		if err := f.pinImages(ctx, user, versioned, have); err != nil {
+		if unchecked, err = f.pinImages(ctx, user, versioned, have); err != nil {
 			return nil, err
 		}
 	}
@@ -273,7 +275,7 @@ func (f *sourceFlags) plan(ctx context.Context, user caller, want *compose.Stack
 	if err != nil {
 		return nil, cmp.Or(external, err)
 	}
-	d.resolved = f.resolve != resolveNever
+	d.resolved, d.request.Unchecked = f.resolve != resolveNever, unchecked
 
 	warnOfStorage(ctx, d)
 	missing := warnOfMissingVolumes(ctx, d)
@@ -284,8 +286,11 @@ func (f *sourceFlags) plan(ctx context.Context, user caller, want *compose.Stack
 	return d, f.examine(ctx, d, have, err)
 }
 
-// pinImages asks the registries about the images of a stack, as --resolve-image and the seal say.
-func (f *sourceFlags) pinImages(ctx context.Context, user caller, want *compose.Stack, have *revision.State) error {
+// pinImages asks the registries about the images of a stack, as --resolve-image and the seal say. It returns those
+// that run without a digest, and of which no registry has said whether they are the newest.
+func (f *sourceFlags) pinImages(ctx context.Context, user caller, want *compose.Stack,
+	have *revision.State,
+) (unchecked []string, err error) {
 	if !f.Pasted { // the dashboard shows the notes only afterwards
 		defer Announce(user.notes, "Waiting for the registries of the images (--resolve-image never skips this)")()
 	}
@@ -294,12 +299,26 @@ func (f *sourceFlags) pinImages(ctx context.Context, user caller, want *compose.
 	if sealed && mode == resolveNever { // the managers would ask about a new image, in the middle of the deploy
 		mode = resolveChanged
 	}
-	return pinImages(ctx, func(ctx context.Context, image string) resolvedImage {
+	unchecked, err = pinImages(ctx, func(ctx context.Context, image string) resolvedImage {
 		if sealed {
 			return resolveSealed(ctx, user, want.Name, image, f.withholdsAuth)
 		}
 		return resolveImage(ctx, user.api, user.logins, image)
 	}, want, have, sealed, mode)
+
+	if errors.As(err, new(uncheckedError)) && !f.Pasted && !f.Cloned {
+		return nil, fmt.Errorf("%w, or add --resolve-image changed", err)
+	}
+	if f.strict && len(unchecked) > 0 {
+		return nil, errs.Invalidf("nothing was changed, because %s. If only the nodes have it, "+
+			"add --resolve-image changed", revision.Unchecked(unchecked[0]))
+	}
+
+	for _, image := range unchecked {
+		f.warn(revision.Unchecked(image))
+	}
+
+	return unchecked, err
 }
 
 // portable returns the Compose files as one file, for the history of the stack. versioned is the stack with

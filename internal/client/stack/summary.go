@@ -73,7 +73,10 @@ func (r *rollout) summarize(ctx context.Context) {
 			notes += "; " + s.Name + " has ended"
 		}
 	}
-	if r.unchanged || len(now.Writes) == 0 && !r.plan.Changes() && !now.Restored() {
+	wroteNothing := len(now.Writes) == 0 && !r.plan.Changes() && !now.Restored()
+	if unchecked := r.plan.request.Unchecked; len(unchecked) > 0 {
+		notes += "; not checked for a newer image: " + strings.Join(unchecked, ", ")
+	} else if r.unchanged || wroteNothing {
 		notes += "; nothing had to change"
 	}
 	if len(uncertified) > 0 {
@@ -111,7 +114,7 @@ func (r *rollout) printURLs(ctx context.Context, services []skepapi.ServiceProgr
 		return nil
 	}
 
-	for _, s := range routedServices(ctx, r.plan.api) {
+	for _, s := range r.routedServices(ctx) {
 		if !slices.ContainsFunc(services, func(own skepapi.ServiceProgress) bool { return own.Name == s.Name }) {
 			continue
 		}

@@ -121,7 +121,11 @@ func checkUploads(ctx context.Context, api client.APIClient, steps []skepapi.Pla
 				continue
 			}
 			// The daemon asks the nodes first, and then refuses to ask a registry for files.
-			if _, err := api.DistributionInspect(ctx, m.Source, client.DistributionInspectOptions{}); errdefs.IsInvalidArgument(err) {
+			_, err := api.DistributionInspect(ctx, m.Source, client.DistributionInspectOptions{})
+			if rawapi.IsNoAnswer(err) { // which says nothing about the files
+				return err
+			}
+			if errdefs.IsInvalidArgument(err) {
 				return errs.NotFoundf("no node that is up has the files that this revision mounts at %s in service %s: "+
 					"deploy them from the project's folder", m.Target, s.Name)
 			}

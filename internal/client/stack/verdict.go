@@ -55,7 +55,20 @@ func (r *rollout) finish(ctx, unlimited context.Context) error {
 	if now.Number == 0 {
 		return err
 	}
-	return cmp.Or(err, r.printResult(visitedRevision{now, r.visit}))
+	return cmp.Or(err, r.printResult(r.outcome()))
+}
+
+// outcome returns the result of the command for scripts. If it has changed nothing, that is the revision that runs,
+// without what that one has changed.
+func (r *rollout) outcome() visitedRevision {
+	shown := *r.revision()
+	if r.unchanged {
+		shown.Changes, shown.Warnings = "", r.warnings
+		shown.Values, shown.Writes = nil, nil
+		shown.Removed, shown.Accepted = nil, nil
+	}
+
+	return visitedRevision{Revision: &shown, ClientCheck: r.visit, Unchanged: r.unchanged}
 }
 
 // allWritten reports whether a revision has created and updated all its services.

@@ -16,6 +16,8 @@ import (
 type visitedRevision struct {
 	*cluster.Revision
 	ClientCheck *reach.Result `json:",omitempty"`
+	// Unchanged means that the command has made no revision, and that this is the one that runs.
+	Unchanged bool `json:",omitempty"`
 }
 
 // visitNewSite requests the first URL whose host name the stack has not served before. It returns nil if there is none,

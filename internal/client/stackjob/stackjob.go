@@ -92,7 +92,7 @@ func run(ctx context.Context, builder stack.Builder, job cluster.StackJob, repor
 	}
 	missing := map[string]string{}
 	if !job.Remove {
-		if err := cmp.Or(clone(ctx, job, report, missing), out.Encode(report)); report.Moved {
+		if err := cmp.Or(clone(ctx, &job, report, missing), out.Encode(report)); report.Moved {
 			return nil
 		} else if err != nil {
 			return err
@@ -173,8 +173,9 @@ func (f loggedFiles) Stack(name string) (*compose.Stack, error) {
 	return want, nil
 }
 
-// clone checks the commit out, and fills missing; see stack.Job.
-func clone(ctx context.Context, job cluster.StackJob, report *cluster.JobReport, missing map[string]string) error {
+// clone checks the commit out, and fills missing; see stack.Job. An empty commit makes the job a rebuild, since that is
+// all it can be meant for.
+func clone(ctx context.Context, job *cluster.StackJob, report *cluster.JobReport, missing map[string]string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, cloneTime, fmt.Errorf("it did not end within %.0f minutes", cloneTime.Minutes()))
 	defer cancel()
 	remote, err := git.NewRemote(job.Access)
@@ -192,6 +193,7 @@ func clone(ctx context.Context, job cluster.StackJob, report *cluster.JobReport,
 	for file, reason := range c.Missing {
 		missing[path.Join(repository, file)] = reason
 	}
+	job.Rebuild = job.Rebuild || c.Empty
 	report.Author, report.Subject = sanitize.Cut(c.Author, 1000), sanitize.Cut(c.Subject, 1000)
 	report.Moved, report.Unreachable = errors.Is(err, checkout.ErrMoved), errors.Is(err, checkout.ErrDownload)
 	if err != nil {

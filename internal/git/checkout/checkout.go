@@ -49,11 +49,15 @@ type Commit struct {
 	// Missing has the files in Git LFS, which are written as pointers, and the unreadable submodules, which are empty
 	// folders. It maps each slash-separated path to a sentence with the path, the reason and the remedy.
 	Missing map[string]string
+	// Empty means that the commit has one parent, and the same files. Only Branch sets it.
+	Empty bool
 }
 
 // Branch writes the newest commit of a branch to the empty folder dir. It also returns the Commit if a file is refused.
 func Branch(ctx context.Context, remote git.Remote, branch, commit, dir string, limits Limits) (Commit, error) {
-	return write(ctx, remote, target{commit: plumbing.NewHash(commit), headOf: branch}, dir, limits)
+	t := target{commit: plumbing.NewHash(commit), headOf: branch, history: git.History{Parents: true}}
+
+	return write(ctx, remote, t, dir, limits)
 }
 
 // Exact is like Branch for a commit that need not be the newest. ref is the tag by which errors name the commit; without
@@ -89,6 +93,10 @@ func write(ctx context.Context, remote git.Remote, t target, dir string, limits 
 	}
 	defer root.Close()
 	w := &writer{root: root, limits: limits, left: limits, download: limits.Bytes, missing: map[string]string{}}
+	if t.history.Parents { // a commit that removes a large file must get through
+		w.download += limits.Bytes
+	}
+
 	c, err := w.repository(ctx, remote, t, ".")
 	if ctx.Err() != nil && errors.Is(err, ErrDownload) { // a lost connection may only show as a timeout
 		return c, fmt.Errorf("%w: %w", ErrDownload, context.Cause(ctx))
@@ -137,7 +145,14 @@ func (w *writer) repository(ctx context.Context, remote git.Remote, t target, di
 	if err == nil {
 		err = w.tree(ctx, source{remote, objects, tree, dir}, tree, "")
 	}
-	return Commit{c.Author.Name, subject, w.missing}, err
+	return Commit{c.Author.Name, subject, w.missing, t.history.Parents && isEmpty(c)}, err
+}
+
+// isEmpty reports whether a commit has the files of its only parent.
+func isEmpty(c *object.Commit) bool {
+	parent, err := c.Parent(0)
+
+	return err == nil && c.NumParents() == 1 && parent.TreeHash == c.TreeHash
 }
 
 // fetch downloads the pack for a target.

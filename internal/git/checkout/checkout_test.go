@@ -84,6 +84,23 @@ func TestACommitHasItsModesLinksAndSubmodules(t *testing.T) {
 	}
 }
 
+func TestACommitWithTheFilesOfItsParentIsEmpty(t *testing.T) {
+	const allowEmpty = `; commit() { git add -A; git commit -qm "$1" --allow-empty; }`
+
+	for script, empty := range map[string]bool{
+		"echo a >file": false,
+		"echo a >file; commit first; echo b >file": false,
+		"echo a >file; commit first":               true,
+		// The parent is larger than the limit.
+		"echo a >file; head -c 1200000 /dev/urandom >large; commit first; rm large": false,
+	} {
+		remote, commit := serve(t, script+allowEmpty)
+		if c, err := Branch(t.Context(), remote, "main", commit, t.TempDir(), small); err != nil || c.Empty != empty {
+			t.Errorf("%s: got %+v, %v", script, c, err)
+		}
+	}
+}
+
 // Git sends similar files as deltas. These copy from their bases out of order.
 func TestSimilarLargeFilesKeepTheirContent(t *testing.T) {
 	want, dir := t.TempDir(), t.TempDir()

@@ -60,6 +60,8 @@ func StateOf(r *cluster.Revision) State {
 		return ""
 	case r.FailedWith(cluster.FailedCancelled):
 		return Cancelled
+	case r.Phase.Serves() && r.SiteDown: // it stays, but its command exits with an error too
+		return Failed
 	case r.Phase.Serves():
 		return Served
 	case r.Phase.Ended(), r.Phase == cluster.Blocked:

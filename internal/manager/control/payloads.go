@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/filters"
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/ident"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -169,9 +170,18 @@ func checkDriverSecret(s *swarm.SecretSpec) error {
 // checkRelabelling returns an error if an update changes more than labels.
 func checkRelabelling(old, updated *swarm.SecretSpec) error {
 	if updated.Name != old.Name || len(updated.Data) > 0 && !bytes.Equal(updated.Data, old.Data) {
-		return invalid("only updates to Labels are allowed")
+		return invalid("only updates to Labels are allowed%s", stackHint(old, updated))
 	}
 	return checkEachLabel(updated.Labels).beyond(checkEachLabel(old.Labels))
+}
+
+// stackHint returns the advice to append if Docker's client changes the data of a stack's secret or config, or "".
+func stackHint(old, updated *swarm.SecretSpec) string {
+	if updated.Name != old.Name || old.Labels[cluster.LabelStack] == "" {
+		return ""
+	}
+
+	return ": to give a stack the new content, deploy it with 'skep stack deploy'"
 }
 
 func payloadMatches(f Filters, id string, a *swarm.Annotations) bool {

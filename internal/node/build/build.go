@@ -71,6 +71,9 @@ type Config struct {
 	Networks Networks
 	// FetchBase gets a base image of a deploy from another node, if no registry has it.
 	FetchBase func(ctx context.Context, ref string) error
+	// IsSwarmImage reports whether a name stands for an image that was built or loaded in the swarm, and so has nothing
+	// to pull. It must be set if FetchBase is.
+	IsSwarmImage func(ctx context.Context, ref string) bool
 	// SealedBase returns the images that a sealed stack may build on.
 	SealedBase func(nodeapi.ImageRights) BaseImages
 	// SealedCgroup returns the cgroup of a sealed stack. The error is errdefs.ErrConflict if the node lacks the seal.

@@ -2,6 +2,7 @@ package build
 
 import (
 	"context"
+	"maps"
 	"regexp"
 
 	"github.com/distribution/reference"
@@ -22,22 +23,37 @@ const imageFrontend = "gateway.v0"
 // buildDockerfile is the Dockerfile frontend. Unlike BuildKit's, it downloads no version of itself that it covers.
 func (cfg Config) buildDockerfile(ctx context.Context, c gateway.Client) (*gateway.Result, error) {
 	options := c.BuildOpts().Opts
-	if cfg.FetchBase != nil && options[skepapi.BuildForSwarm] != "" && options["image-resolve-mode"] != pb.AttrImageResolveModeForcePull {
-		c = swarmBases{c, cfg.FetchBase}
+	if cfg.FetchBase == nil || options[skepapi.BuildForSwarm] == "" {
+		return dockerfile.Build(ctx, builtInSyntax{c})
 	}
 
-	return dockerfile.Build(ctx, builtInSyntax{c})
+	// swarmBases decides for each image whether it is pulled. The steps then name it by its digest.
+	const mode = "image-resolve-mode"
+	bases := swarmBases{cfg: cfg, pull: options[mode] == pb.AttrImageResolveModeForcePull}
+	options = maps.Clone(options)
+	options[mode] = pb.AttrImageResolveModePreferLocal
+	bases.Client = withOptions{c, options}
+
+	return dockerfile.Build(ctx, builtInSyntax{bases})
 }
 
 // swarmBases lets the build of a deploy use the images of other nodes.
 type swarmBases struct {
 	gateway.Client
-	fetch func(ctx context.Context, ref string) error
+	cfg  Config
+	pull bool // the registries are asked for all other images, also if this host has them
 }
 
 // ResolveImageConfig implements gateway.Client.
 func (c swarmBases) ResolveImageConfig(ctx context.Context, ref string, opt sourceresolver.Opt) (string, digest.Digest, []byte, error) {
-	if err := c.fetch(ctx, ref); err != nil {
+	if c.pull && opt.ImageOpt != nil && !c.cfg.IsSwarmImage(ctx, ref) {
+		opt.ImageOpt = new(*opt.ImageOpt)
+		opt.ImageOpt.ResolveMode = pb.AttrImageResolveModeForcePull
+
+		return c.Client.ResolveImageConfig(ctx, ref, opt)
+	}
+
+	if err := c.cfg.FetchBase(ctx, ref); err != nil {
 		return "", "", nil, err
 	}
 

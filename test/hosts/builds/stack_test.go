@@ -107,12 +107,14 @@ func TestStackBuilds(t *testing.T) {
 	f.Do("m1", "stack rollback app 1")
 	runsVersion(f, "app_own", "green one from-vault")
 
-	history := f.Do("m1", "stack history --format {{.Revision}} app")
 	save("src/Dockerfile", "FROM busybox AS chosen\nRUN exit 7\n")
-	f.Refused(1, "exit code: 7", "m1", deploy)
+	f.Refused(2, "exit code: 7", "m1", deploy)
+	f.Says("the image of service app_own could not be built", "m1", "stack history app")
+
+	history := f.Do("m1", "stack history --format {{.Revision}} app")
 	save("compose.yaml", strings.Replace(builtStack, "[cat, vault]", "[cat, missing]", 1))
 	f.Refused(1, "secret password: cat: exit status 1", "m1", deploy)
 	if now := f.Do("m1", "stack history --format {{.Revision}} app"); now != history {
-		t.Errorf("failed deploys have changed the revisions from %q to %q", history, now)
+		t.Errorf("a refused deploy has changed the revisions from %q to %q", history, now)
 	}
 }

@@ -4,6 +4,7 @@ package plantest
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/skep-dev/skep/internal/api/revision"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // Swarm is the part of a swarm that the plans of one stack see.
@@ -30,7 +32,29 @@ func New() *Swarm {
 	s.Now = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 	s.NetworkNames = map[string]string{}
 	s.Tasks = map[string][]swarm.Task{}
+	s.RoutesAfter = s.routesAfter
 	return s
+}
+
+// routesAfter implements plan.State.RoutesAfter for a gateway with the default settings.
+func (s *Swarm) routesAfter(writes map[string]*swarm.ServiceSpec) map[string]*route.Service {
+	specs := map[string]*swarm.ServiceSpec{}
+	for _, spec := range s.Specs() {
+		specs[spec.Name] = spec
+	}
+	maps.Copy(specs, writes)
+
+	settings := route.Defaults()
+	var sources []route.Source
+	for _, name := range slices.Sorted(maps.Keys(specs)) {
+		if spec := specs[name]; spec != nil {
+			settings.Services = append(settings.Services, name)
+			config := route.Parse(name, spec.Labels)
+			sources = append(sources, route.Source{ID: name, Config: config, Port: cluster.DefaultHTTPPort(spec)})
+		}
+	}
+
+	return route.Compile(settings, sources)
 }
 
 func (s *Swarm) id() string {

@@ -94,11 +94,11 @@ func (a *API) poll(ctx context.Context, c cluster.StackCall[none]) (none, error)
 }
 
 // Redeploy has the leader ask the repository now, and deploy its commit even if that is not new.
-func (a *API) Redeploy(ctx context.Context, c cluster.StackCall[none]) (none, error) {
+func (a *API) Redeploy(ctx context.Context, c cluster.StackCall[skepapi.RedeployRequest]) (none, error) {
 	return calls.Ask(ctx, a.calls, "git.redeploy", c, a.redeploy)
 }
 
-func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (none, error) {
+func (a *API) redeploy(ctx context.Context, c cluster.StackCall[skepapi.RedeployRequest]) (none, error) {
 	err := a.calls.Edit(ctx, func(v store.View) ([]store.Change, error) {
 		s, err := deployable(v, c.Stack, c.Rights)
 		if err != nil {
@@ -106,6 +106,7 @@ func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (none, er
 		}
 		endDraft(s)
 		s.Head, s.AskedBy = "", c.Who
+		s.Rebuild = s.Rebuild || c.Body.Rebuild
 		if s.Follow != nil {
 			s.Follow = new(*s.Follow)
 			s.Follow.Polled = false
@@ -116,7 +117,7 @@ func (a *API) redeploy(ctx context.Context, c cluster.StackCall[none]) (none, er
 	if err != nil {
 		return none{}, err
 	}
-	return a.poll(ctx, c)
+	return a.poll(ctx, cluster.StackCall[none]{Stack: c.Stack, Rights: c.Rights, Client: c.Client, Who: c.Who})
 }
 
 // Log returns the output of the build whose id is the call's body.

@@ -62,6 +62,7 @@ func (a *API) deployCommit(ctx context.Context, c cluster.StackCall[skepapi.Comm
 		}
 
 		r := cluster.Revision{Cause: cluster.ByCommit, Who: c.Who, Build: &cluster.Build{ID: a.loop.NewID()}}
+		r.Build.Rebuild = c.Body.Rebuild
 		if commit == "" && stacks.ValuesChanged(v, l.Stack) {
 			r.Cause = cluster.ByValues
 		}

@@ -80,8 +80,10 @@ func TestADraftIsReadAgainButNotDeployed(t *testing.T) {
 
 func TestEachRequestForADeployEndsADraft(t *testing.T) {
 	for name, end := range map[string]func(context.Context, *API) (any, error){
-		"follow":   func(ctx context.Context, a *API) (any, error) { return a.follow(ctx, shopSource) },
-		"redeploy": func(ctx context.Context, a *API) (any, error) { return a.redeploy(ctx, shopCall) },
+		"follow": func(ctx context.Context, a *API) (any, error) { return a.follow(ctx, shopSource) },
+		"redeploy": func(ctx context.Context, a *API) (any, error) {
+			return a.redeploy(ctx, cluster.StackCall[skepapi.RedeployRequest]{Stack: shopCall.Stack, Who: shopCall.Who})
+		},
 		"resume": func(ctx context.Context, a *API) (any, error) {
 			return a.pause(ctx, cluster.StackCall[bool]{Stack: "shop"})
 		},

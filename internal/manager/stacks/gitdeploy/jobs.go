@@ -120,7 +120,7 @@ func (l *Loop) attempt(ctx context.Context, r *cluster.Revision, log io.Writer) 
 	f := sourceOf(v, s)
 	job := cluster.StackJob{
 		Stack: r.Stack, Sealed: s.Seal != nil, Access: f.Access(), Branch: r.Commit.Branch, Commit: r.Commit.ID, Ref: r.Commit.Ref,
-		Path: f.Path, AcceptedSeeds: f.AcceptedSeeds,
+		Path: f.Path, AcceptedSeeds: f.AcceptedSeeds, Rebuild: r.Build.Rebuild,
 	}
 
 	var watcher sync.WaitGroup

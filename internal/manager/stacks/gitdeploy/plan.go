@@ -54,15 +54,17 @@ func (p poll) queueHead(l *revisions.Ledger, branch string) {
 		commit.ID, commit.Ref = p.Tags[branch], branch
 	}
 
-	l.QueueCommit(cluster.Revision{Cause: cluster.ByCommit, Who: l.Stack.AskedBy, Commit: commit, Build: &cluster.Build{ID: p.newID()}})
-	l.Stack.Head, l.Stack.AskedBy = commit.ID, ""
+	build := &cluster.Build{ID: p.newID(), Rebuild: l.Stack.Rebuild}
+	l.QueueCommit(cluster.Revision{Cause: cluster.ByCommit, Who: l.Stack.AskedBy, Commit: commit, Build: build})
+	l.Stack.Head = commit.ID
+	l.Stack.AskedBy, l.Stack.Rebuild = "", false
 }
 
 // retry repeats the newest commit if it has failed for an outage of the repository or a registry, its pause is over, and
 // nobody has deployed since.
 func (p poll) retry(l *revisions.Ledger) {
 	r := l.History.Find(func(r *cluster.Revision) bool {
-		return r.Cause != cluster.ByAutoRollback && r.Cause != cluster.ByRestart
+		return r.Cause != cluster.ByAutoRollback && r.Cause != cluster.ByRestart && !r.FailedToBuildByHand()
 	})
 	if r.Build == nil || !r.FailedWith(cluster.FailedUnreachable) {
 		return
@@ -71,7 +73,8 @@ func (p poll) retry(l *revisions.Ledger) {
 	pause := min(minRetry<<min(r.Build.Retries, 10), maxRetry) // 10 prevents an overflow
 	if p.recovered || p.now.Sub(r.Settled()) >= pause {
 		l.QueueCommit(cluster.Revision{
-			Cause: r.Cause, Who: r.Who, Commit: r.Commit, Accepted: r.Accepted, Build: &cluster.Build{ID: p.newID(), Retries: r.Build.Retries + 1},
+			Cause: r.Cause, Who: r.Who, Commit: r.Commit, Accepted: r.Accepted,
+			Build: &cluster.Build{ID: p.newID(), Retries: r.Build.Retries + 1, Rebuild: r.Build.Rebuild},
 		})
 	}
 }

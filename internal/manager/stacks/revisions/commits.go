@@ -87,6 +87,11 @@ func shortCommit(commit string) string { return commit[:min(len(commit), 10)] }
 // QueueCommit adds the revision of a commit. It replaces one whose job has not begun, and supersedes one that is being
 // built or is held.
 func (l *Ledger) QueueCommit(r cluster.Revision) {
+	// A commit that takes the place of a rebuild must not keep the old base images.
+	if replaced := l.History.Commits().Newest(); replaced.Phase.Unbuilt() && replaced.Build.Rebuild {
+		r.Build.Rebuild = true
+	}
+
 	// A commit that is tried again and again must not displace the history.
 	newest := l.History.Newest()
 	retried := newest.FailedWith(cluster.FailedUnreachable) && newest.ConfigID == "" && newest.Build.Ended && r.Build.Retries > 1

@@ -81,7 +81,7 @@ func (a *API) StateOf(l *Ledger, rights *cluster.ClientRights) *plan.State {
 		Record: l.Stack, Obstacle: a.Records.HostNameObstacle(v, l.Stack, rights), History: l.History, Now: l.Now,
 		Tasks: map[string][]swarm.Task{}, FailedJobs: map[string]bool{}, Ended: map[string]bool{},
 	}
-	s.LiveID = l.History.Live().ConfigID
+	s.LiveID, s.RoutesAfter = l.History.Live().ConfigID, v.RoutesAfter
 
 	for _, stored := range store.OwnServices(v, stack, rights) {
 		addService(s, v, stored)

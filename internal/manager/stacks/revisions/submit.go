@@ -45,6 +45,10 @@ func (a *API) SubmitWith(ctx context.Context, c submission, fromSource Planner) 
 		return skepapi.Plan{}, err
 	}
 
+	if c.Body.FailedBuild != "" {
+		return a.addFailedBuild(ctx, c)
+	}
+
 	unsearched := a.Records.SearchDatabases(ctx, c.Stack, c.Rights)
 
 	l := NewLedger(time.Now(), a.calls.Store.View(), c.Stack)
@@ -97,10 +101,13 @@ func checkSubmission(stack string, s skepapi.Submission) error {
 	hasFiles := s.Cause == cluster.ByHand || s.Cause == cluster.ByValues
 	hasSource := s.Cause == cluster.ByPromotion || s.Cause == cluster.ByCopy
 	tooLarge := len(s.Services) > maxServices || len(s.Accepted) > maxRisks || logins > maxLogins
+	tooLarge = tooLarge || len(s.Unchecked) > maxServices
 	switch {
 	// A revision's name may be longer than a stack's, so only its start is checked, with an x for the rest.
 	case !cluster.ValidStackName(fmt.Sprintf("%.60sx", cluster.RevisionName(stack, 1))):
 		return errs.Invalidf("invalid stack name: %.255q", stack)
+	case s.FailedBuild != "":
+		return checkFailedBuild(s)
 	case !hasFiles && !hasSource && s.Cause != cluster.ByRollback && s.Cause != cluster.ByRestart:
 		return errs.Invalidf("a client cannot submit a revision with the cause %.32q", s.Cause)
 	case s.Cause == cluster.ByHand && s.Content == nil && !s.DryRun, s.Content == nil && s.Edit != nil, !hasFiles && (s.Content != nil || s.Edit != nil):
@@ -152,6 +159,9 @@ func (d *Draft) submit(l *Ledger, answer skepapi.Plan, records Records) (*cluste
 	for _, note := range d.Notes {
 		warn(r, note)
 	}
+	for _, image := range d.Body.Unchecked {
+		warn(r, revision.Unchecked(image))
+	}
 	l.Write(notePromotion(l, r)...)
 
 	r.Blocked = slices.DeleteFunc(cluster.OpenRisks(answer.Risks, r.Accepted), func(risk cluster.Risk) bool {
@@ -193,14 +203,10 @@ func (d *Draft) submit(l *Ledger, answer skepapi.Plan, records Records) (*cluste
 	return r, nil
 }
 
-// holds reports whether a risk stops a revision until a user accepts it. A preview has nothing to lose, and a rollback is
-// a remedy that must not wait, unless it would delete a database.
+// holds reports whether a risk stops a revision until a user accepts it. Every risk stops a commit, and a preview has
+// nothing to lose.
 func (l *Ledger) holds(r *cluster.Revision, risk cluster.Risk) bool {
-	if l.Stack.Preview != nil || r.Cause == cluster.ByRollback && risk.Code != cluster.DataInContainer {
-		return false
-	}
-
-	return risk.OfData() || r.Build != nil
+	return l.Stack.Preview == nil && (r.Build != nil || risk.Stops(r.Cause))
 }
 
 // checkTurn returns an error if a draft cannot take the place of the revision that is under way.

@@ -31,6 +31,14 @@ func (s *Service) FetchBase(ctx context.Context, ref string) error {
 	return s.MakeRoom(ctx, func() error { return f.fromPeers(image.ForSwarm(ctx), f.source(ctx, nil)) })
 }
 
+// IsSwarmImage reports whether a name stands for an image that skep ships, or that was built or loaded on a manager. As
+// in Digest, a name that begins with a registry is decided by that.
+func (s *Service) IsSwarmImage(ctx context.Context, ref string) bool {
+	full := imageref.Full(ref)
+
+	return imageref.IsShipped(full) || !registryFirst(full) && s.findLocal(ctx, full).Digest != ""
+}
+
 // SealedBases gets the base images of a sealed stack.
 type SealedBases struct {
 	Service *Service
@@ -39,7 +47,12 @@ type SealedBases struct {
 
 // Base is image.Sealed.Base, after FetchBase for an image that the seal lists.
 func (b SealedBases) Base(ctx context.Context, ref string, platform ocispec.Platform, auth *registry.AuthConfig, pull bool) (digest.Digest, []byte, error) {
-	if !pull && slices.Contains(b.Rights.Listed, imageref.Key(ref)) {
+	listed := slices.Contains(b.Rights.Listed, imageref.Key(ref))
+	if pull && listed && b.Service.IsSwarmImage(ctx, ref) {
+		pull = false
+	}
+
+	if !pull && listed {
 		if err := b.Service.FetchBase(ctx, ref); err != nil {
 			return "", nil, err
 		}
