@@ -20,8 +20,8 @@ func (x *exchange) setForwarded() {
 	for name := range h {
 		// Drop the forwarding headers of an untrusted peer. Drop spellings such as X_Forwarded_For from any peer, because
 		// CGI and its successors do not tell underscores from hyphens.
-		if name[0] == 'X' && strings.Contains(name, "_") && isForwarded(http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-"))) ||
-			!trusted && isForwarded(name) {
+		respelled := name[0] == 'X' && strings.ContainsAny(name, "_.~!#$%&'*+^`|") && isForwarded(hyphenated(name))
+		if respelled || !trusted && isForwarded(name) {
 			delete(h, name)
 		}
 	}

@@ -52,6 +52,7 @@ func (x *exchange) normalize() int {
 	x.setForwarded()
 	x.Header[feed.RequestIDHeader] = x.id[:]
 	removeCredentials(x.Header)
+	removeOverrides(x.Header)
 	cleanTrailer(x.Trailer)
 	return 0
 }
@@ -59,7 +60,8 @@ func (x *exchange) normalize() int {
 // cleanTrailer removes the fields that only the gateway may set, because some servers merge a trailer into the header.
 func cleanTrailer(trailer http.Header) {
 	removeCredentials(trailer)
-	maps.DeleteFunc(trailer, func(name string, _ []string) bool { return isForwarded(name) })
+	removeOverrides(trailer)
+	maps.DeleteFunc(trailer, func(name string, _ []string) bool { return isForwarded(hyphenated(name)) })
 }
 
 func isSafe(method string) bool {
