@@ -293,7 +293,7 @@ func (c *Checker) get(ctx context.Context, addr netip.Addr, location string) (fe
 		TLSHandshakeTimeout: requestTime, DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 256 << 10,
 	}
 
-	v := visit.Through(ctx, transport, location)
+	v := visit.Client{Transport: transport}.Get(ctx, location).Visit
 	certs, _ := chain.Load().([]*x509.Certificate)
 
 	return v, certs

@@ -112,6 +112,11 @@ func (g *Gateway) serveRequest(w http.ResponseWriter, r *http.Request, check *si
 
 // serve runs the middlewares and forwards the request unless one of them has answered.
 func (x *exchange) serve() {
+	if x.siteCheck.skips(x.router) {
+		x.fail(http.StatusNotFound)
+		return
+	}
+
 	steps, checked := x.router.steps, x.siteCheck.covers(x.router)
 	if checked {
 		steps = x.siteCheck.steps(x.router)

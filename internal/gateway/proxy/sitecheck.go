@@ -1,6 +1,8 @@
 package proxy
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -8,11 +10,12 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"sync"
 	"syscall"
 
+	"github.com/skep-dev/skep/internal/gateway/crawl"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/gatewayapi/visit"
-	"github.com/skep-dev/skep/internal/specs/labels"
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
@@ -20,26 +23,31 @@ import (
 // a stranger and not as its own host.
 const checkClient = "192.0.2.1:1"
 
-// siteCheck is a feed.SiteCheck in progress. It is the transport of the visit, whose requests never leave the gateway
-// before they go to the task.
-type siteCheck struct {
+// checkedTask is a feed.SiteCheck in progress.
+type checkedTask struct {
 	feed.SiteCheck
 	g *Gateway
 
-	guarded bool          // a guard of the route was skipped
+	mu       sync.Mutex
+	backends map[*pool]*backend
+}
+
+// siteCheck is the transport for one page of a check. Its requests never leave the gateway before they go to the task.
+type siteCheck struct {
+	*checkedTask
+	kind feed.PageKind // empty for the first page
+
+	guarded bool          // a login or a password was skipped
+	skipped bool          // see skips
 	end     feed.VisitEnd // why the last request got no answer from the task, or ""
+	backend *backend      // that of the last request to the task, or nil
 }
 
 // check runs a check, and sends its result to the daemon. current means that the gateway has the routes that it is for.
 func (g *Gateway) check(ctx context.Context, check feed.SiteCheck, current bool) {
 	answer := feed.SiteAnswer{ID: check.ID, Visit: feed.Visit{End: feed.VisitUnreachable}}
 	if current {
-		c := &siteCheck{SiteCheck: check, g: g}
-		answer.Visit = visit.Through(ctx, c, check.URL)
-		answer.Guarded = c.guarded
-		if c.end != "" {
-			answer.End = c.end
-		}
+		answer.Visit = g.visitTask(ctx, check)
 	}
 
 	call, cancel := context.WithTimeout(ctx, callTimeout)
@@ -48,6 +56,65 @@ func (g *Gateway) check(ctx context.Context, check feed.SiteCheck, current bool)
 	if err := g.config.Source.Checked(call, answer); err != nil {
 		g.log.Debug("check not reported", "err", err)
 	}
+}
+
+// visitTask requests the first page of a check from its task, and crawls that page if the check asks for it.
+func (g *Gateway) visitTask(ctx context.Context, check feed.SiteCheck) feed.Visit {
+	task := &checkedTask{SiteCheck: check, g: g, backends: map[*pool]*backend{}}
+	defer task.close()
+
+	var body bytes.Buffer
+	c := &siteCheck{checkedTask: task}
+	first := visit.Client{Transport: c, Body: &body}.Get(ctx, check.URL)
+	first.End, first.Guarded = cmp.Or(c.end, first.End), c.guarded
+
+	// Servers of WebSockets differ in the status with which they ask for an upgrade.
+	if first.Status == http.StatusBadRequest && first.Header.Get("Sec-Websocket-Version") != "" {
+		first.Status = http.StatusUpgradeRequired
+	}
+	if c.backend != nil && mayBeGRPC(first) {
+		if status := callGRPC(ctx, c.backend, check.URL); status != 0 {
+			first.Visit = feed.Visit{End: feed.VisitComplete, Status: status, GRPC: true}
+		}
+	}
+
+	if check.Crawl {
+		crawler := crawl.Crawler{Transport: task.transport, Only: check.Pages}
+		first.Crawl = &feed.Crawl{Pages: crawler.Run(ctx, first, body.Bytes())}
+	}
+
+	return first.Visit
+}
+
+// transport returns the transport for a further page.
+func (t *checkedTask) transport(kind feed.PageKind) crawl.Transport {
+	return &siteCheck{checkedTask: t, kind: kind}
+}
+
+// backendIn returns the task as a backend of a pool. The requests of a check share its connections.
+func (t *checkedTask) backendIn(p *pool) *backend {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if t.backends[p] == nil {
+		upstream := p.upstream
+		upstream.Health = route.HealthCheck{}
+		t.backends[p] = newBackend(t.Task, &upstream, p.service.network, slog.New(slog.DiscardHandler))
+	}
+
+	return t.backends[p]
+}
+
+// close closes the connections to the task. All requests must have ended.
+func (t *checkedTask) close() {
+	for _, b := range t.backends {
+		b.retire()
+	}
+}
+
+// Outcome implements crawl.Transport.
+func (c *siteCheck) Outcome() crawl.Outcome {
+	return crawl.Outcome{Skipped: c.skipped, Guarded: c.guarded, End: c.end}
 }
 
 // RoundTrip implements http.RoundTripper. The handler ends before the body of the response is closed.
@@ -107,10 +174,41 @@ func (c *siteCheck) covers(r *router) bool {
 	return c != nil && r.service.id == c.Service
 }
 
+// skips reports whether a request of a crawl is not to be made. Another service may not have been updated yet, so its
+// answer says nothing. Behind a guard no crawler is expected, so links with effects may lack their marks there.
+func (c *siteCheck) skips(r *router) bool {
+	if c == nil || c.kind != feed.PageLink && c.kind != feed.PageAsset {
+		return false
+	}
+
+	private := c.kind == feed.PageLink && slices.ContainsFunc(r.guards, admitsOnlySome)
+	c.skipped = private || !c.covers(r) || !slices.ContainsFunc(r.pools, c.isOwn)
+
+	return c.skipped
+}
+
+func (c *siteCheck) isOwn(p *pool) bool { return p.service.id == c.Service }
+
+// identifies reports whether a middleware asks who the user is.
+func identifies(m route.Middleware) bool {
+	switch m.(type) {
+	case *route.Login, *route.BasicAuth, *route.ForwardAuth:
+		return true
+	}
+
+	return false
+}
+
+// admitsOnlySome reports whether a middleware keeps the public out.
+func admitsOnlySome(m route.Middleware) bool {
+	_, isList := m.(*route.AllowList)
+	return isList || identifies(m)
+}
+
 // steps returns the middlewares of a router without those that can refuse a request, since they would make all versions
 // of a site look alike.
 func (c *siteCheck) steps(r *router) []step {
-	c.guarded = c.guarded || len(r.guards) > 0
+	c.guarded = c.guarded || slices.ContainsFunc(r.guards, identifies)
 	return newSteps(slices.DeleteFunc(slices.Clone(r.Middlewares), isBarrier), r.service.network)
 }
 
@@ -122,31 +220,22 @@ func isBarrier(m route.Middleware) bool {
 
 // forward sends a request to the checked task, and reports whether the router leads to its service.
 func (c *siteCheck) forward(x *exchange) bool {
-	at := slices.IndexFunc(x.router.pools, func(p *pool) bool { return p.service.id == c.Service })
+	at := slices.IndexFunc(x.router.pools, c.isOwn)
 	if at < 0 {
 		return false
 	}
 	x.pool = x.router.pools[at]
 
-	upstream := x.pool.upstream
-	upstream.Health = route.HealthCheck{}
-	b := newBackend(c.Task, &upstream, x.pool.service.network, slog.New(slog.DiscardHandler))
-	defer b.retire()
-
-	b.acquire()
-	err := x.try(b, "", &waiter{x: x})
+	c.backend = c.backendIn(x.pool)
+	c.backend.acquire()
+	err := x.try(c.backend, "", &waiter{x: x})
 	if err == nil {
 		return true
 	}
 
-	_, dialFailed := errors.AsType[dialError](err)
-	switch {
-	case errors.Is(err, syscall.ECONNREFUSED):
+	c.end = feed.VisitUnanswered
+	if errors.Is(err, syscall.ECONNREFUSED) {
 		c.end = feed.VisitClosed
-	case upstream.Scheme != labels.SchemeHTTP && !dialFailed && !x.clientGone(): // a gRPC server need not answer a GET
-		c.end = feed.VisitRefused
-	default:
-		c.end = feed.VisitUnanswered
 	}
 	x.fail(http.StatusBadGateway)
 

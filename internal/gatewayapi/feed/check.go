@@ -50,8 +50,13 @@ type Visit struct {
 	Took   time.Duration `json:",omitempty"`
 	// Certified means that the certificate was for the host name, and valid at that time. Its issuer is not checked.
 	Certified bool `json:",omitempty"`
-	// Guarded means that a SiteCheck has skipped a guard, such as a login, whose headers the task may need.
+	// Guarded means that a SiteCheck has skipped a login or a password, whose headers the task may need.
 	Guarded bool `json:",omitempty"`
+	// GRPC means that the task of a SiteCheck has given no page, and has answered a call of gRPC. Status is then
+	// 200, or 503 if the task says that it does not serve.
+	GRPC bool `json:",omitempty"`
+	// Crawl is nil unless SiteCheck.Crawl has asked for it. A gateway of 1.4 never sets it.
+	Crawl *Crawl `json:",omitempty"`
 }
 
 // VisitEnd says how a Visit has ended.

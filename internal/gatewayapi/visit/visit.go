@@ -2,6 +2,7 @@
 package visit
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"net/http"
 	"net/http/cookiejar"
 	"net/netip"
+	"net/url"
 	"strings"
 	"time"
 
@@ -48,7 +50,7 @@ func (dial Dialer) IsGateway(ctx context.Context, addr netip.AddrPort) bool {
 	return dial.Visit(ctx, addr, "http://"+addr.String()+feed.CheckPath).Status == http.StatusNoContent
 }
 
-// Visit is Through with connections to addr. It ends with feed.VisitUnreachable if the first one fails.
+// Visit is Client.Get with connections to addr. It ends with feed.VisitUnreachable if the first one fails.
 func (dial Dialer) Visit(ctx context.Context, addr netip.AddrPort, location string) feed.Visit {
 	first, err := dial.connect(ctx, addr)
 	if err != nil {
@@ -71,56 +73,89 @@ func (dial Dialer) Visit(ctx context.Context, addr netip.AddrPort, location stri
 	}
 	defer transport.CloseIdleConnections()
 
-	return request(ctx, transport, location, false /* anyScheme */) // addr is the port of one scheme
+	return Client{Transport: transport, oneScheme: true}.Get(ctx, location).Visit // addr is the port of one scheme
 }
 
-// Through requests a URL, to the end of the body. It follows the redirects that stay in the site.
-func Through(ctx context.Context, transport http.RoundTripper, location string) feed.Visit {
-	return request(ctx, transport, location, true /* anyScheme */)
+// Client requests pages of a site. It follows the redirects that stay in the site.
+type Client struct {
+	Transport http.RoundTripper
+	// Follows makes the client a crawler, which keeps no cookies and follows only the redirects that Follows allows.
+	Follows func(next *http.Request) bool
+	// Accept is the header of that name. If it is empty, the client prefers HTML.
+	Accept string
+	// Body gets the first megabyte of the response's body. If it is nil, that is discarded.
+	Body io.Writer
+
+	oneScheme bool // a redirect between HTTP and HTTPS counts as leaving the site
 }
 
-// request is Through. Without anyScheme, a redirect between HTTP and HTTPS counts as leaving the site.
-func request(ctx context.Context, transport http.RoundTripper, location string, anyScheme bool) (v feed.Visit) {
+// Response is the last response of a visit. URL and Header are nil if there is none.
+type Response struct {
+	feed.Visit
+	URL    *url.URL
+	Header http.Header
+}
+
+// Get requests a URL, to the end of the body.
+func (c Client) Get(ctx context.Context, location string) (out Response) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	began := time.Now()
-	jar, _ := cookiejar.New(nil) // it has no errors
-	client := http.Client{Transport: transport, Jar: jar, CheckRedirect: func(next *http.Request, via []*http.Request) error {
-		switch {
-		case !strings.EqualFold(next.URL.Hostname(), via[0].URL.Hostname()), !anyScheme && next.URL.Scheme != via[0].URL.Scheme:
-			v.End = feed.VisitLeft
-		case len(via) > maxRedirects:
-			v.End = feed.VisitLoop
-		default:
-			return nil
+	client := http.Client{Transport: c.Transport, CheckRedirect: func(next *http.Request, via []*http.Request) error {
+		if out.End = c.endsAt(next, via); out.End != "" {
+			return http.ErrUseLastResponse
 		}
-
-		return http.ErrUseLastResponse
+		return nil
 	}}
+	if c.Follows == nil {
+		client.Jar, _ = cookiejar.New(nil) // it has no errors
+	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, location, nil)
 	if err != nil {
-		return feed.Visit{End: feed.VisitUnreachable}
+		return Response{Visit: feed.Visit{End: feed.VisitUnreachable}}
 	}
-	req.Header = http.Header{"User-Agent": {feed.CheckAgent}, "Accept": {"text/html,*/*;q=0.8"}}
+	req.Header = http.Header{"User-Agent": {feed.CheckAgent}, "Accept": {cmp.Or(c.Accept, "text/html,*/*;q=0.8")}}
+
+	began := time.Now()
 	resp, err := client.Do(req)
 	if err != nil {
-		return feed.Visit{End: feed.VisitUnanswered, Took: time.Since(began)}
+		return Response{Visit: feed.Visit{End: feed.VisitUnanswered, Took: time.Since(began)}}
 	}
 	defer resp.Body.Close()
-	if v.End == "" { // CheckRedirect has not ended the visit
-		v.End = readBody(resp)
+
+	if out.End == "" { // no redirect has ended the visit
+		out.End = readBody(resp, cmp.Or(c.Body, io.Discard))
 	}
-	v.Status, v.Took, v.Certified = resp.StatusCode, time.Since(began), certified(resp)
-	return v
+	out.Status, out.Took = resp.StatusCode, time.Since(began)
+	out.Certified = certified(resp)
+	out.URL, out.Header = resp.Request.URL, resp.Header
+
+	return out
 }
 
-func readBody(resp *http.Response) feed.VisitEnd {
+// endsAt returns how a visit ends at a redirect, or "" if it follows that.
+func (c Client) endsAt(next *http.Request, via []*http.Request) feed.VisitEnd {
+	first := via[0].URL
+	otherHost := !strings.EqualFold(next.URL.Hostname(), first.Hostname())
+	leaves := otherHost || c.oneScheme && next.URL.Scheme != first.Scheme
+
+	switch {
+	case leaves, c.Follows != nil && !c.Follows(next):
+		return feed.VisitLeft
+	case len(via) > maxRedirects:
+		return feed.VisitLoop
+	}
+
+	return ""
+}
+
+func readBody(resp *http.Response, to io.Writer) feed.VisitEnd {
 	if resp.Header.Get(feed.RefusedHeader) != "" {
 		return feed.VisitRefused
 	}
 	if !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/event-stream") {
-		if _, err := io.Copy(io.Discard, io.LimitReader(resp.Body, maxBody)); err != nil {
+		if _, err := io.Copy(to, io.LimitReader(resp.Body, maxBody)); err != nil {
 			return feed.VisitTruncated
 		}
 	}

@@ -1,0 +1,215 @@
+package crawl
+
+import (
+	"bytes"
+	"cmp"
+	"net/http"
+	"net/url"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"golang.org/x/net/html"
+
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+)
+
+// Limits of a document.
+const (
+	maxURLs      = 2000 // of each kind
+	maxURLLength = 500
+)
+
+// document is what a page refers to on its own site.
+type document struct {
+	url  *url.URL
+	base *url.URL // of relative URLs
+
+	assets, links []*url.URL
+	listed        map[string]bool // the paths in assets and links
+	marked        map[string]bool // the pathKeys of links that no crawler should follow
+	nofollow      bool            // that is so for all links
+}
+
+// parse reads a page.
+func parse(location *url.URL, header http.Header, body []byte) *document {
+	d := &document{
+		url: location, base: location, listed: map[string]bool{location.Path: true}, marked: map[string]bool{},
+		nofollow: forbidsLinks(header.Values("X-Robots-Tag")...),
+	}
+
+	templates := 0 // their content is not part of the page, and has placeholders for URLs
+	for tokens := html.NewTokenizer(bytes.NewReader(body)); tokens.Next() != html.ErrorToken; {
+		t := tokens.Token()
+		opens := t.Type == html.StartTagToken || t.Type == html.SelfClosingTagToken
+
+		switch {
+		case t.Type == html.StartTagToken && t.Data == "template":
+			templates++
+		case t.Type == html.EndTagToken && t.Data == "template":
+			templates = max(templates-1, 0)
+		case opens && templates == 0:
+			d.add(t)
+		}
+	}
+
+	if d.nofollow {
+		d.links = nil
+	}
+
+	return d
+}
+
+// add notes what a start tag says.
+func (d *document) add(t html.Token) {
+	switch t.Data {
+	case "base":
+		if u, err := d.url.Parse(attribute(t, "href")); err == nil && d.base == d.url {
+			d.base = u
+		}
+	case "meta":
+		name := strings.ToLower(cmp.Or(attribute(t, "name"), attribute(t, "http-equiv")))
+		if slices.Contains([]string{"robots", "x-robots-tag", feed.CheckAgent}, name) {
+			d.nofollow = d.nofollow || forbidsLinks(attribute(t, "content"))
+		}
+	case "script":
+		d.addAsset(attribute(t, "src"))
+	case "link":
+		rel := words(attribute(t, "rel"))
+		if slices.Contains(rel, "stylesheet") || slices.Contains(rel, "modulepreload") {
+			d.addAsset(attribute(t, "href"))
+		}
+	case "a", "area":
+		d.addLink(t)
+	}
+}
+
+// addAsset adds a script or a style sheet. The query of a file only tells its versions apart, and is left out.
+func (d *document) addAsset(reference string) {
+	u := d.resolve(reference)
+	if u == nil {
+		return
+	}
+
+	if isAssetFile(u) {
+		u.RawQuery, u.ForceQuery = "", false
+	}
+	d.assets = d.list(d.assets, u)
+}
+
+func (d *document) addLink(t html.Token) {
+	switch u := d.resolve(attribute(t, "href")); {
+	case u == nil:
+	case slices.ContainsFunc(t.Attr, marksEffect):
+		d.marked[pathKey(u)] = true
+	default:
+		d.links = d.list(d.links, u)
+	}
+}
+
+// list adds a URL to a list, unless it has a query or the document has it already.
+func (d *document) list(urls []*url.URL, u *url.URL) []*url.URL {
+	if hasQuery(u) || d.listed[u.Path] || len(urls) == maxURLs {
+		return urls
+	}
+
+	d.listed[u.Path] = true
+	return append(urls, u)
+}
+
+// resolve returns the URL of a reference, without its fragment and with the scheme and host of the page. It returns nil
+// for one that is not on the site.
+func (d *document) resolve(reference string) *url.URL {
+	reference = strings.TrimSpace(reference)
+	if reference == "" || len(reference) > maxURLLength {
+		return nil
+	}
+
+	u, err := d.base.Parse(reference)
+	if err != nil || !d.isOnSite(u) || len(u.Path) > maxURLLength {
+		return nil
+	}
+
+	u.Scheme, u.Host = d.url.Scheme, d.url.Host
+	u.Fragment, u.RawFragment = "", ""
+	u.Path = cmp.Or(u.Path, "/")
+
+	return u
+}
+
+func (d *document) isOnSite(u *url.URL) bool {
+	isWeb := u.Scheme == "http" || u.Scheme == "https"
+	return isWeb && u.User == nil && strings.EqualFold(u.Host, d.url.Host)
+}
+
+// actions matches the paths whose names say that a request has an effect. It is a guess, which can only spare a page.
+var actions = regexp.MustCompile(`(?i)(log|sign)[-_]?(out|off)|unsub|opt[-_]?out|` +
+	`(^|[^a-z])(delete|destroy|remove|cancel|revoke|reset|clear|purge|flush|toggle|vote|add[-_]to)([^a-z]|$)`)
+
+// excludes reports whether a request for a URL may have an effect. A mark on one link holds for all to the same path.
+func (d *document) excludes(u *url.URL) bool {
+	return d.marked[pathKey(u)] || !isAssetFile(u) && actions.MatchString(u.Path)
+}
+
+// pathKey returns the same for the spellings of a path that servers may take for one.
+func pathKey(u *url.URL) string { return strings.ToLower(path.Clean("/" + u.Path)) }
+
+func hasQuery(u *url.URL) bool { return u.RawQuery != "" || u.ForceQuery }
+
+func isAssetFile(u *url.URL) bool {
+	return slices.Contains([]string{".js", ".mjs", ".css"}, path.Ext(u.Path))
+}
+
+// marksEffect reports whether an attribute of a link says that the link is more than the way to a page.
+func marksEffect(a html.Attribute) bool {
+	name := strings.TrimPrefix(a.Key, "data-")
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
+
+	switch {
+	case name == "rel":
+		return slices.Contains(words(a.Val), "nofollow")
+	case name == "role":
+		return slices.Contains(words(a.Val), "button")
+	case name == "hx-boost": // it only changes how a page is loaded
+		return false
+	case strings.Contains(name, "prefetch"), strings.Contains(name, "preload"): // as in data-turbo-prefetch="false"
+		return a.Val == "false" || a.Val == "off"
+	case strings.HasSuffix(name, "method"), strings.Contains(name, "confirm"), strings.Contains(name, "click"):
+		return true
+	}
+
+	// Libraries send their own requests for these, and links that visitors cannot see are traps for crawlers.
+	return slices.ContainsFunc([]string{"hx-", "ajax", "remote", "no-instant", "download", "hidden"}, hasPrefix)
+}
+
+// forbidsLinks reports whether directives for robots forbid following links, whichever robot they name.
+func forbidsLinks(directives ...string) bool {
+	for _, list := range directives {
+		for directive := range strings.SplitSeq(strings.ToLower(list), ",") {
+			isLimit := strings.Contains(directive, "max-") // as in max-image-preview:none
+			if w := words(directive); slices.Contains(w, "nofollow") || slices.Contains(w, "none") && !isLimit {
+				return true
+			}
+		}
+	}
+
+	return false
+}
+
+// words returns the words of a text in lower case.
+func words(text string) []string {
+	return strings.FieldsFunc(strings.ToLower(text), func(r rune) bool { return !unicode.IsLetter(r) })
+}
+
+// attribute returns the value of an attribute, or "".
+func attribute(t html.Token, name string) string {
+	for _, a := range t.Attr {
+		if a.Key == name {
+			return a.Val
+		}
+	}
+
+	return ""
+}
