@@ -231,6 +231,7 @@ func (s *Swarm) StartLeader() {
 		(&replicas.Loop{Store: s.Store, Propose: propose("services"), NewID: newRandom("services").NewID, Log: log}).Run,
 		(&schedule.Loop{Store: s.Store, Propose: propose("schedule"), NewID: newRandom("schedule").NewID, Log: log}).Run,
 		(&rollout.Loop{Store: s.Store, Propose: propose("rollout"), NewID: newRandom("rollout").NewID, Log: log}).Run,
+		admission(s.Store, propose("admission"), log).Run,
 		(&cron.Loop{Store: s.Store, Propose: propose("cron"), Log: log}).Run,
 		(&hooks.Loop{Store: s.Store, Propose: propose("hooks"), NewID: newRandom("hooks").NewID, Log: log}).Run,
 		(&gc.Loop{Store: s.Store, Propose: propose("reap"), Log: log}).Run,

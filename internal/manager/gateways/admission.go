@@ -2,18 +2,20 @@ package gateways
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
-	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/sanitize"
 )
+
+// maxFailure is the length of cluster.Task.CheckFailure.
+const maxFailure = 1000
 
 // CheckLimit is how long a task that is ready may fail the readiness check. With the undo, it fits into the time for which
 // the gateway holds requests during an update.
@@ -27,7 +29,7 @@ func CheckPause(failing time.Duration) time.Duration {
 // Admission is the leader's loop that lets the new tasks of an update have visitors, once they answer no worse than the
 // running version. It is the only writer that clears cluster.Task.Unchecked.
 type Admission struct {
-	Gateways *API
+	Gateways *Checker
 	Store    *store.Store
 	Propose  reconcile.Propose
 	Log      *slog.Logger
@@ -35,11 +37,13 @@ type Admission struct {
 
 // Run runs the loop until ctx ends or this manager stops leading.
 func (l *Admission) Run(ctx context.Context) error {
+	defer l.Gateways.findings.forgetAll() // they would be outdated in its next term
 	workers := reconcile.NewWorkers()
 	defer workers.Close()
 
 	var changes reconcile.Changes
 	unchecked := map[string]bool{}
+	surveys := surveys{checker: l.Gateways, due: map[string]bool{}}
 
 	return reconcile.Loop{
 		Name: "admission", Store: l.Store, Kinds: []store.Kind{store.KindTask, store.KindService}, Wake: workers.Ended,
@@ -53,7 +57,7 @@ func (l *Admission) Run(ctx context.Context) error {
 				}
 			}
 
-			work := map[string]func(context.Context){}
+			work := surveys.plan(v, changed)
 			for id := range unchecked {
 				t := v.Task(id)
 				switch {
@@ -80,12 +84,10 @@ func awaitsCheck(v store.View, t *cluster.Task) bool {
 	return s != nil && !slot.NewOutdated(s, v).Has(t)
 }
 
-// examine checks a task until it passes. After Answer.Limit it records the failure, which fails the update, and goes
-// on, since an update may stay paused until the cause is gone.
+// examine checks a task until it passes. After the limit of a result it records the failure, which fails the update,
+// and goes on, since an update may stay paused until the cause is gone.
 func (l *Admission) examine(ctx context.Context, taskID string) {
-	began := time.Now()
-	excused := false // the last answer was bad, and so was that of the running version
-	var telling Answer
+	e := exam{Checker: l.Gateways, began: time.Now()}
 
 	for {
 		v := l.Store.View()
@@ -95,67 +97,23 @@ func (l *Admission) examine(ctx context.Context, taskID string) {
 		}
 
 		s := v.Service(t.ServiceID)
-		answer, err := l.Gateways.checkTask(ctx, v, t)
-		overdue := time.Since(began) >= answer.Limit()
-		passes := false
-		if answer.End != feed.VisitUnanswered || telling.Status == 0 { // a status says more than a later timeout
-			telling = answer
-		}
+		r := e.attempt(ctx, v, t)
+		overdue := time.Since(e.began) >= r.limit
 
 		switch {
 		case ctx.Err() != nil:
 			return
-		case errors.Is(err, ErrNoCheck), !slot.Checked(v, s):
-			passes = true
-		case err != nil: // a gateway that does not answer must not block all updates
-			passes = time.Since(began) >= 2*CheckLimit && t.CheckFailure == ""
-		case answer.Grade() == Works:
-			passes = true
-		case overdue && slot.FailureAction(s, s.Spec) == swarm.UpdateFailureActionContinue:
-			passes = true
-		default:
-			// One error of the running version may be chance, so it must show twice in a row.
-			noWorse := answer.Grade() >= l.runningGrade(ctx, v, s)
-			passes, excused = noWorse && excused, noWorse
-		}
-
-		switch {
-		case passes:
+		case r.outcome == passed, overdue && slot.FailureAction(s, s.Spec) == swarm.UpdateFailureActionContinue:
 			l.write(ctx, taskID, false, "")
 			return
-		case overdue && err == nil && !excused:
-			l.write(ctx, taskID, true, failureOf(telling))
+		case overdue && r.outcome == failed, overdue && t.CheckFailure == "":
+			l.write(ctx, taskID, true, sanitize.Shorten(sanitize.Line(sanitize.WithoutRPC(r.text)), maxFailure))
 		}
 
-		if !reconcile.Sleep(ctx, CheckPause(time.Since(began))) {
+		if !reconcile.Sleep(ctx, max(CheckPause(time.Since(e.began)), e.links.pause())) {
 			return
 		}
 	}
-}
-
-// failureOf returns the text for cluster.Task.CheckFailure.
-func failureOf(answer Answer) string {
-	if answer.Grade() == Missing {
-		return answer.String() + ", unlike the running version (if the page is gone on purpose, answer with 410 or a redirect)"
-	}
-
-	return answer.String()
-}
-
-// runningGrade returns what a new task has to match: the answer of the oldest task with visitors or, if all have had to
-// stop first, the last one that is known. A task that refuses connections never matches.
-func (l *Admission) runningGrade(ctx context.Context, v store.View, s *cluster.Service) Grade {
-	if tasks := servingTasks(v, s.ID); len(tasks) > 0 {
-		// A closed port says nothing, since the update may have changed the port of the route. Nor does silence, since the
-		// task may have gone with a reboot that the leader has yet to learn of.
-		answer, err := l.Gateways.checkTask(ctx, v, tasks[0])
-		if err == nil && answer.Grade() != Closed && answer.End != feed.VisitUnanswered {
-			l.Gateways.visits.remember(s.ID, answer)
-			return answer.Grade()
-		}
-	}
-
-	return max(l.Gateways.LastGrade(v, s.ID), Broken)
 }
 
 // write sets the fields of a task that are about its check.

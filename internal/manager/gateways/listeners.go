@@ -14,15 +14,22 @@ import (
 // loopbackLimit is how long a task may listen only at a loopback address. Some images do so while they set up their data.
 const loopbackLimit = 15 * time.Second
 
-// findWrongListener asks the node of a task where the task listens at a port, and returns wrongListener for that.
-func (a *API) findWrongListener(ctx context.Context, t *cluster.Task, port uint16, wanted netip.Addr) netip.Addr {
-	var addrs []netip.Addr
-	raw, err := a.AskNode(ctx, t.NodeID, nodeapi.KindListeners, nodeapi.ListenerQuery{Container: t.Status.ContainerID, Port: port})
-	if err != nil || json.Unmarshal(raw, &addrs) != nil { // the check has its result without the address
-		return netip.Addr{}
+// listenersTime is how long a node has to say where a task listens.
+const listenersTime = 10 * time.Second
+
+// listeners asks the node of a task for the addresses at which the task listens on a TCP port.
+func (c *Checker) listeners(ctx context.Context, t *cluster.Task, port uint16) (addrs []netip.Addr, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, listenersTime)
+	defer cancel()
+
+	query := nodeapi.ListenerQuery{Container: t.Status.ContainerID, Port: port}
+	raw, err := c.AskNode(ctx, t.NodeID, nodeapi.KindListeners, query)
+	if err != nil {
+		return nil, fmt.Errorf("the node of its task does not say where that listens: %w", err)
 	}
 
-	return wrongListener(addrs, wanted)
+	err = json.Unmarshal(raw, &addrs)
+	return addrs, err
 }
 
 // wrongListener returns the first of the addresses at which a task listens, unless one of them covers the wanted one.

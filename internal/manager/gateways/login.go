@@ -168,6 +168,24 @@ func loginProblems(v store.View, spec *swarm.ServiceSpec, o *labels.Options) (pr
 	return slices.Compact(problems)
 }
 
+// LoginRefusal says why nobody can sign in to a service with a login, or returns "".
+func LoginRefusal(v store.View, s *cluster.Service) string {
+	principals := s.Options().HTTPLogin
+	admits := func(entry string) bool { return entryProblem(v, entry) == "" }
+
+	switch {
+	case len(principals) == 0:
+		return ""
+	case v.Cluster().Remote.Port == 0:
+		return "nobody can sign in to service " + s.Spec.Name + " until you run `skep access enable --name NAME`"
+	case slices.ContainsFunc(principals, admits):
+		return ""
+	}
+
+	return fmt.Sprintf("nobody can sign in to service %s: its login names %s, %s",
+		s.Spec.Name, principals[0], entryProblem(v, principals[0]))
+}
+
 // entryProblem says why an entry of the label admits no user, or returns "".
 func entryProblem(v store.View, entry string) string {
 	g := store.Grants.Named(v, entry)

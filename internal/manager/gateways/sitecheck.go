@@ -1,6 +1,7 @@
 package gateways
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,20 +13,30 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
-// checkTime is how long a gateway has for a check, which is more than its visit may take.
+// checkTime is how long a gateway has for a check without a crawl, which is more than its visit may take.
 const checkTime = 25 * time.Second
 
-// ErrNoCheck means that a site cannot be checked: it has no fixed URL, or no gateway serves that makes checks.
-var ErrNoCheck = errors.New("the site cannot be checked")
+// These errors of a check mean that there is nothing to check, so that waiting would not help.
+var (
+	errNoURL     = errors.New("its routes have no fixed host name")
+	errNoGateway = errors.New("no node runs the gateway")
+	// errStopped means that the service is meant to have no task.
+	errStopped = errors.New("it is stopped")
+)
+
+// errNoTask means that a service lacks the task that it should have, as after a crash.
+var errNoTask = errors.New("none of its tasks runs")
+
+// hasNoSite reports whether an error of a check means that no visitor can be played.
+func hasNoSite(err error) bool { return errors.Is(err, errNoURL) || errors.Is(err, errNoGateway) }
 
 // Grade ranks the answers of a site. A higher one is better.
 type Grade int
@@ -33,14 +44,15 @@ type Grade int
 // The grades.
 const (
 	Closed  Grade = iota // the task refuses connections
-	Broken               // a server error, a loop of redirects, or no complete answer
-	Missing              // a status such as 400, 403 or 404
+	Broken               // a server error, a refused host name, a loop of redirects, or no complete answer
+	Missing              // a status such as 403 or 404
 	Works
 )
 
 // Answer is what the readiness check has found at a task.
 type Answer struct {
 	URL  string
+	Task string // its id
 	Port uint16 // of the task; 0 if it is not known
 	// Listener is the address at which a task that refuses connections listens instead. It is zero if none is known.
 	Listener netip.Addr
@@ -62,11 +74,17 @@ func (a Answer) Grade() Grade {
 	switch {
 	case a.End != feed.VisitComplete, a.Status < http.StatusBadRequest, slices.Contains(intended, a.Status):
 		return Works
-	case a.Status < http.StatusInternalServerError:
+	case a.Status < http.StatusInternalServerError && !a.refusesHost():
 		return Missing
 	}
 
 	return Broken
+}
+
+// refusesHost reports whether the answer is that of a server which does not know the host name. The request itself is
+// as plain as any.
+func (a Answer) refusesHost() bool {
+	return a.Status == http.StatusBadRequest || a.Status == http.StatusMisdirectedRequest
 }
 
 // Symptom says what the URL does, as in "answers with status 500".
@@ -88,10 +106,23 @@ func (a Answer) Symptom() string {
 		return "breaks off before its end"
 	}
 
+	if a.GRPC && a.Status != http.StatusOK {
+		return "answers gRPC's health check with an error"
+	}
+
 	return fmt.Sprint("answers with status ", a.Status)
 }
 
 func (a Answer) String() string { return a.URL + " " + a.Symptom() }
+
+// failure is String with advice, for an answer that fails a deploy.
+func (a Answer) failure() string {
+	if a.End == feed.VisitComplete && a.refusesHost() {
+		return a.String() + " (the program must accept this host name, as Django does by ALLOWED_HOSTS)"
+	}
+
+	return a.String()
+}
 
 // checkedURL returns the first URL of a service that is no regular expression, or "".
 func checkedURL(v store.View, serviceID string) string {
@@ -111,8 +142,8 @@ func checkedURL(v store.View, serviceID string) string {
 	return ""
 }
 
-// checker returns the node whose gateway checks a task: its own, or else any. It returns "" if no gateway serves.
-func checker(v store.View, t *cluster.Task) string {
+// checkingNode returns the node whose gateway checks a task: its own, or else any. It returns "" if no gateway serves.
+func checkingNode(v store.View, t *cluster.Task) string {
 	g := v.Gateway()
 	if g == nil {
 		return ""
@@ -135,49 +166,53 @@ func checker(v store.View, t *cluster.Task) string {
 	return all[rand.N(len(all))]
 }
 
-// gatewayStarts reports whether a gateway can be expected to serve soon, as after a reboot: it has tasks, and none has
-// crashed.
-func gatewayStarts(v store.View) bool {
-	g := v.Gateway()
-	if g == nil {
-		return false
-	}
-
-	tasks := v.TasksOf(g.ID)
-	crashed := func(t *cluster.Task) bool { return t.EndedByItself() && !t.LostWithHost() }
-
-	return len(tasks) > 0 && !slices.ContainsFunc(tasks, crashed)
+// siteRequest is a check of a site at one task.
+type siteRequest struct {
+	task *cluster.Task
+	// node has the gateway that makes the check. If it is empty, checkingNode chooses one.
+	node string
+	// crawl and pages are those of feed.SiteCheck.
+	crawl bool
+	pages []string
 }
 
-// checkTask has a gateway request the first URL of a site from one task. An error other than ErrNoCheck may pass.
-func (a *API) checkTask(ctx context.Context, v store.View, t *cluster.Task) (Answer, error) {
-	answer := Answer{URL: checkedURL(v, t.ServiceID)}
-	node, ingress := checker(v, t), v.Ingress()
-	if answer.URL != "" && node == "" && gatewayStarts(v) {
-		return answer, errors.New("no gateway serves yet")
-	}
-	if answer.URL == "" || node == "" || ingress == nil {
-		return answer, ErrNoCheck
+// checkTask has a gateway request the first URL of a site from one task. An error means that the result is unknown,
+// unless hasNoSite holds for it.
+func (c *Checker) checkTask(ctx context.Context, v store.View, req siteRequest) (Answer, error) {
+	t := req.task
+	answer := Answer{URL: checkedURL(v, t.ServiceID), Task: t.ID}
+	node := cmp.Or(req.node, checkingNode(v, t))
+
+	switch {
+	case v.Gateway() == nil || v.Ingress() == nil || len(v.TasksOf(v.Gateway().ID)) == 0:
+		return answer, errNoGateway
+	case answer.URL == "":
+		return answer, errNoURL
+	case v.RoutedIn(v.Service(t.ServiceID).Spec) == nil:
+		return answer, errNoGateway
+	case node == "":
+		return answer, errors.New("no gateway serves: see `skep gateway status`")
 	}
 
-	answer.Port = v.Routes()[t.ServiceID].Upstreams[0].Port
-	addr := t.AddrIn(ingress.ID)
+	routes, addr := v.Routes()[t.ServiceID], t.AddrIn(v.Ingress().ID)
 	if !addr.IsValid() {
-		return answer, ErrNoCheck
+		return answer, errors.New("its task has no address at which the gateway reaches it")
 	}
+	answer.Port = routes.Upstreams[0].Port
 
-	ctx, cancel := context.WithTimeout(ctx, checkTime)
+	limit := checkTime
+	if req.crawl {
+		limit += feed.CrawlTime
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
-	raw, err := a.AskNode(ctx, node, nodeapi.KindSiteCheck, feed.SiteCheck{
+	raw, err := c.AskNode(ctx, node, nodeapi.KindSiteCheck, feed.SiteCheck{
 		Service: t.ServiceID, Task: feed.Backend{Task: t.ID, Addr: addr}, URL: answer.URL,
-		Routes: feed.RoutesSum(v.Routes()[t.ServiceID].Encode()),
+		Routes: feed.RoutesSum(routes.Encode()), Crawl: req.crawl, Pages: req.pages,
 	})
-	if errdefs.IsNotImplemented(err) {
-		return answer, ErrNoCheck
-	}
 	if err != nil {
-		return answer, err
+		return answer, fmt.Errorf("the gateway does not answer: %w", err)
 	}
 
 	if err := json.Unmarshal(raw, &answer.Visit); err != nil {
@@ -187,36 +222,60 @@ func (a *API) checkTask(ctx context.Context, v store.View, t *cluster.Task) (Ans
 		return answer, errors.New("the gateway does not have the routes of the service yet")
 	}
 	if answer.End == feed.VisitClosed {
-		answer.Listener = a.findWrongListener(ctx, t, answer.Port, addr)
+		addrs, _ := c.listeners(ctx, t, answer.Port) // the check has its result without them
+		answer.Listener = wrongListener(addrs, addr)
 	}
 
 	return answer, nil
 }
 
-// CheckSite runs the readiness check at one of the tasks that have visitors. An error other than ErrNoCheck may pass.
-func (a *API) CheckSite(ctx context.Context, serviceID string) (Answer, error) {
-	v := a.calls.Store.View()
-	tasks := servingTasks(v, serviceID)
-	if len(tasks) == 0 {
-		return Answer{}, ErrNoCheck
+// CheckSite implements Prober.
+func (c *Checker) CheckSite(ctx context.Context, serviceID string) (Answer, error) {
+	v := c.calls.Store.View()
+	t, err := oldestServing(v, serviceID)
+	if err != nil {
+		return Answer{}, err
 	}
 
-	answer, err := a.checkTask(ctx, v, tasks[rand.N(len(tasks))])
+	answer, err := c.checkTask(ctx, v, siteRequest{task: t})
 	if err == nil {
-		a.visits.remember(serviceID, answer)
+		c.visits.remember(serviceID, answer)
 	}
 
 	return answer, err
 }
 
+// oldestServing returns the oldest task of a service that has visitors, or else errStopped or errNoTask.
+func oldestServing(v store.View, serviceID string) (*cluster.Task, error) {
+	if tasks := servingTasks(v, serviceID); len(tasks) > 0 {
+		return tasks[0], nil
+	}
+
+	s := v.Service(serviceID)
+	switch {
+	case s == nil, cluster.Job(s.Spec), slot.ScheduleOf(s) != nil:
+		return nil, errStopped
+	case s.Spec.Mode.Global != nil && !slices.ContainsFunc(v.TasksOf(s.ID), (*cluster.Task).Active):
+		return nil, errStopped
+	case s.Spec.Mode.Global == nil && scaledToZero(s.Spec):
+		return nil, errStopped
+	}
+
+	return nil, errNoTask
+}
+
 // servingTasks returns the tasks of a service that have visitors, the oldest first.
 func servingTasks(v store.View, serviceID string) []*cluster.Task {
 	tasks := slices.DeleteFunc(slices.Clone(v.TasksOf(serviceID)), func(t *cluster.Task) bool {
-		return !t.Active() || !t.Serves() || v.Node(t.NodeID).Down()
+		return !hasVisitors(v, t)
 	})
 	slices.SortStableFunc(tasks, func(a, b *cluster.Task) int { return a.CreatedAt.Compare(b.CreatedAt) })
 
 	return tasks
+}
+
+func hasVisitors(v store.View, t *cluster.Task) bool {
+	return t.Active() && t.Serves() && !v.Node(t.NodeID).Down()
 }
 
 // LastGrade returns how a site has answered lately. If that is not known, as after an election, a site that has ever

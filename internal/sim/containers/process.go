@@ -2,6 +2,7 @@ package containers
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net/netip"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"mvdan.cc/sh/v3/interp"
 
+	"github.com/skep-dev/skep/internal/nodeapi"
 	"github.com/skep-dev/skep/internal/sim/lan"
 )
 
@@ -24,6 +26,8 @@ type process struct {
 	sockets *lan.Process
 	// isServer is set if its command names a program that listens.
 	isServer bool
+	// hidden is a listener that no client reaches, or nil.
+	hidden atomic.Pointer[netip.AddrPort]
 	// handlesTerm is set while a program ends by itself after SIGTERM.
 	handlesTerm atomic.Bool
 
@@ -95,6 +99,40 @@ func (s Sockets) Listening(pid int) (map[uint32]int, error) {
 		open[uint32(port)] = 0
 	}
 	return open, nil
+}
+
+// ServeListeners is the handler for streams of the kind nodeapi.KindListeners. A container that is no server listens
+// on all ports.
+func (s Sockets) ServeListeners(ctx context.Context, decode func(any) error, send func([]byte) error) error {
+	var q nodeapi.ListenerQuery
+	if err := decode(&q); err != nil {
+		return err
+	}
+
+	c, err := s.Engine.Inspect(ctx, q.Container, false)
+	if err != nil {
+		return err
+	}
+	value, found := s.Engine.processes.Load(c.State.Pid)
+	if !found {
+		return errors.New("the container does not run")
+	}
+
+	var addrs []netip.Addr
+	p := value.(*process)
+	if !p.isServer || slices.Contains(p.sockets.Ports(), q.Port) {
+		addrs = append(addrs, netip.IPv4Unspecified())
+	}
+	if hidden := p.hidden.Load(); hidden != nil && hidden.Port() == q.Port {
+		addrs = append(addrs, hidden.Addr())
+	}
+
+	raw, err := json.Marshal(addrs)
+	if err != nil {
+		return err
+	}
+
+	return send(raw)
 }
 
 // Unreachable implements agent.Sockets.

@@ -9,6 +9,7 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -25,6 +26,7 @@ const webserverProgram = "webserver"
 // that of skep/whoami, followed by the request's headers, and the path /slow?d=2s delays it.
 type webserver struct {
 	port     int
+	address  netip.Addr
 	version  string
 	page     string
 	graceful bool
@@ -53,6 +55,7 @@ func (b *box) newWebserver(args []string, usage io.Writer) (*webserver, error) {
 	flags := flag.NewFlagSet(webserverProgram, flag.ContinueOnError)
 	flags.SetOutput(usage)
 	flags.IntVar(&s.port, "port", 80, "the port to listen on")
+	flags.TextVar(&s.address, "address", netip.IPv4Unspecified(), "listen here, where no client reaches it")
 	flags.StringVar(&s.version, "version", tagOf(conf.Image), "the header Version")
 	flags.StringVar(&s.page, "page", "", "the whole text of the page")
 	flags.BoolVar(&s.graceful, "graceful", false, "finish open requests after SIGTERM")
@@ -98,6 +101,12 @@ func (b *box) runWebserver(ctx context.Context, parent interp.HandlerContext, ar
 	s.process, _ = b.current()
 	if s.process == nil {
 		return errors.New("the container has exited")
+	}
+
+	if !s.address.IsUnspecified() {
+		s.process.hidden.Store(new(netip.AddrPortFrom(s.address, uint16(s.port))))
+		<-ctx.Done()
+		return nil
 	}
 
 	listener, err := s.process.sockets.Listen(fmt.Sprint(":", s.port))

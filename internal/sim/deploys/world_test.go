@@ -195,6 +195,12 @@ func (w *world) CheckSite(_ context.Context, serviceID string) (gateways.Answer,
 	return answer, nil
 }
 
+// CheckPages implements revisions.Gateways.
+func (*world) CheckPages(context.Context, string) []string { return nil }
+
+// ClosedPorts implements revisions.Gateways.
+func (*world) ClosedPorts(context.Context, string) ([]gateways.ClosedPort, error) { return nil, nil }
+
 // Baseline implements revisions.Gateways.
 func (w *world) Baseline(serviceID string, deploy time.Time) cluster.RequestCounts {
 	return w.Counts(serviceID, deploy.Add(-skepapi.RequestHistory), deploy)

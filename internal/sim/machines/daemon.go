@@ -117,6 +117,7 @@ func (d *daemon) startNode(ctx context.Context) {
 		Restic: target.runner(), Rebooter: noRebooter(boot.Start()), AcceptPeer: peers.Accept, Traffic: load,
 		Streams: map[string]dispatch.StreamHandler{
 			nodeapi.KindSiteCheck:   d.gateway.ServeSiteCheck,
+			nodeapi.KindListeners:   containers.Sockets{Engine: d.engine}.ServeListeners,
 			nodeapi.KindMaintenance: d.gateway.ServeMaintenance,
 			nodeapi.KindDatabases:   swarmapi.ServeDatabases(d.layerDB.Refresh, data.Refresh),
 			nodeapi.KindFigures:     swarmapi.ServeFigures(d.usage.Week),

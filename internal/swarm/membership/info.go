@@ -40,7 +40,7 @@ func (n *Node) Gateways() (*gateways.API, error) {
 	if err != nil {
 		return nil, err
 	}
-	return mgr.gateways, nil
+	return mgr.gateways.API, nil
 }
 
 // Data returns the calls about the data of volumes. Its errors are those of Control.

@@ -72,7 +72,7 @@ type manager struct {
 	server   *dispatch.Server
 	control  *control.API
 	grants   *grants.API
-	gateways *gateways.API
+	gateways *gateways.Checker
 	data     *volumes.API
 	moves    *moves.Loop
 	standbys *standby.Loop
@@ -208,7 +208,8 @@ func (m *member) newManager() (*manager, error) {
 	mgr.control.Nodes.DiskErrors = mgr.diskErrors
 	mgr.control.Services.Rules.CheckTask = m.cfg.CheckTask
 	mgr.control.Services.Registry = m.cfg.SealedRegistry
-	mgr.grants, mgr.gateways = grants.New(mgr.control.Calls), gateways.New(mgr.control.Calls, mgr.control.Raft)
+	mgr.grants = grants.New(mgr.control.Calls)
+	mgr.gateways = gateways.NewChecker(gateways.New(mgr.control.Calls, mgr.control.Raft), m.cfg.Health)
 	mgr.gateways.Tail = m.cfg.Tail
 	mgr.gateways.AskNode = mgr.askNode
 	mgr.moves = &moves.Loop{Store: mgr.store, Propose: mgr.raft.Propose, NewID: ident.New, Nodes: mgr.server.Connect, Log: m.cfg.Log}

@@ -5,6 +5,7 @@ const (
 	Deploy     Kind = "deploy"              // a stack's name; how its last deploy failed
 	Replicas   Kind = "service-replicas"    // why a replica does not run
 	Update     Kind = "service-update"      // why the update was paused or rolled back
+	PortClosed Kind = "service-port"        // which published port accepts no connections, and why
 	Hook       Kind = "service-hook"        // the failure of the command
 	Schedule   Kind = "service-schedule"    // why the last run failed, waits, is overdue or was skipped
 	Follow     Kind = "service-follow"      // the error of the registry or of the update
@@ -107,6 +108,14 @@ var serviceRules = []Rule{
 		When:   "It ends with the next update, or a day after a rollback. An update by a revision is reported as its deploy.",
 		Remedy: "See 'skep service ps --no-trunc NAME', correct the cause and deploy again.",
 		text:   "service %[1]s: %[2]s; see 'skep service ps %[1]s'",
+	},
+	{
+		Kind: PortClosed, Scope: Service, Check: "services",
+		Silent: "The deploy has said so, and a port may be published for later use.",
+		Title:  "A published port of service NAME accepts no connections",
+		When:   "A task has run for ten seconds without listening on the port.",
+		Remedy: "Let the program listen on 0.0.0.0 at the target port, or remove the port.",
+		text:   "service %[1]s: %[2]s",
 	},
 	{
 		Kind: Hook, Scope: Service, Check: "services", Alert: "hook", Delay: Prompt,

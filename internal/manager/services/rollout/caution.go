@@ -16,7 +16,7 @@ const trial = 2 * time.Second
 
 // onTrial reports whether new tasks without a health check run, but none has done so for long enough.
 func (r *rollout) onTrial() bool {
-	if slot.Checked(r.v, r.svc) { // the readiness check has shown that it starts
+	if slot.IsSite(r.v, r.svc) && slot.Checked(r.v, r.svc) { // the readiness check has shown that it starts
 		return false
 	}
 

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -15,24 +16,49 @@ import (
 type SiteView interface {
 	Gateway() *cluster.Service
 	Routes() map[string]*route.Service
-	Format() uint32
 }
 
 // Checked reports whether the new tasks of a service must pass the readiness check before they get connections. Those of the
 // version that had visitors before the update need not, so that neither a restart nor a rollback keeps it out.
 func Checked(v SiteView, s *cluster.Service) bool {
-	if s.LiveVersion == "" || v.Gateway() == nil || v.Routes()[s.ID] == nil {
+	if s.LiveVersion == "" {
 		return false
 	}
 
-	// A manager of the previous release would drop the mark of a task.
-	return v.Format() >= cluster.CurrentFormat && s.LiveVersion != VersionOf(s.Spec)
+	return (IsSite(v, s) || len(TCPPorts(s.Spec)) > 0) && s.LiveVersion != VersionOf(s.Spec)
 }
 
-// noteLiveVersion sets LiveVersion before a site gets a new spec, unless an earlier update has not ended.
+// IsSite reports whether the gateway has routes to a service.
+func IsSite(v SiteView, s *cluster.Service) bool {
+	return v.Gateway() != nil && v.Routes()[s.ID] != nil
+}
+
+// maxCheckedPorts bounds the work for a service that publishes a range of ports.
+const maxCheckedPorts = 32
+
+// TCPPorts returns the published ports of a spec that the readiness check covers. The gateway's have their own check.
+func TCPPorts(spec *swarm.ServiceSpec) (ports []swarm.PortConfig) {
+	if spec.EndpointSpec == nil || cluster.IsGateway(spec) {
+		return nil
+	}
+
+	for _, p := range spec.EndpointSpec.Ports {
+		isTCP := p.Protocol == network.TCP || p.Protocol == ""
+		if isTCP && len(ports) < maxCheckedPorts {
+			ports = append(ports, p)
+		}
+	}
+
+	return ports
+}
+
+// noteLiveVersion sets LiveVersion before a service with routes or ports gets a new spec, unless an earlier update
+// has not ended.
 func noteLiveVersion(s *cluster.Service, next *swarm.ServiceSpec) {
+	hasClients := route.Meant(s.Spec.Labels) || len(TCPPorts(s.Spec)) > 0
+
 	switch {
-	case !route.Meant(s.Spec.Labels) || cluster.Job(next) || ScheduleIn(next) != nil:
+	case !hasClients || cluster.Job(next) || ScheduleIn(next) != nil:
 		s.LiveVersion = ""
 	case s.LiveVersion == "" && VersionOf(s.Spec) != VersionOf(next):
 		s.LiveVersion = VersionOf(s.Spec)

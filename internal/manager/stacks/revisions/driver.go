@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
@@ -40,7 +41,7 @@ type driver struct {
 	checks sync.WaitGroup
 	woken  chan struct{} // a check or a load has ended; capacity 1
 	mu     sync.Mutex
-	sites  map[string]siteResult
+	sites  map[string]gateways.Verdict
 	loads  map[string]loadResult
 }
 
@@ -54,7 +55,7 @@ func (l *Loop) drive(ctx context.Context, stack string) {
 		}
 
 		d := &driver{Loop: l, stack: stack, number: r.Number, woken: make(chan struct{}, 1)}
-		d.sites, d.loads = map[string]siteResult{}, map[string]loadResult{}
+		d.sites, d.loads = map[string]gateways.Verdict{}, map[string]loadResult{}
 		d.since, d.active = time.Now().UTC(), time.Now()
 		d.run(ctx)
 	}

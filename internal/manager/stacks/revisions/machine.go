@@ -37,11 +37,8 @@ type (
 		service string
 		local   bool // see cluster.RestorePoint
 	}
-	// checkSite begins the check of a service's site, which must answer at least as well as the grade least.
-	checkSite struct {
-		service *cluster.Service
-		least   gateways.Grade
-	}
+	// checkSite begins the check of a service's site and published ports.
+	checkSite struct{ gateways.Demand }
 )
 
 func (applyStep) isOperation() {}
@@ -57,7 +54,7 @@ type facts struct {
 	state func() *plan.State
 	// services has those that the revision has written or does not change, and sites their checks. Both are by name.
 	services map[string]serviceStatus
-	sites    map[string]siteResult
+	sites    map[string]gateways.Verdict
 	// loads has those of the revision's dumps, by the ids of their backups.
 	loads map[string]loadResult
 	// refusal is the error of a write that has been given up, or nil.

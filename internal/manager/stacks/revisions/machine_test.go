@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/plan"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/volumetest"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -252,27 +253,34 @@ func TestAStartingRevision(t *testing.T) {
 }
 
 func TestARevisionThatIsChecked(t *testing.T) {
-	result := func(r siteResult) func(*scene) {
-		return func(s *scene) { s.sites = map[string]siteResult{web: r} }
+	result := func(r gateways.Verdict) func(*scene) {
+		return func(s *scene) { s.sites = map[string]gateways.Verdict{web: r} }
 	}
 
 	testPhase(t, cluster.Checking, map[string]transition{
 		"begins the check":    {nil, "checking; check shop_web"},
-		"waits for its end":   {result(siteResult{}), "checking"},
-		"is monitored then":   {result(siteResult{ended: true}), "monitoring"},
-		"fails with the site": {result(siteResult{ended: true, failure: "500"}), "failed check; back to 1"},
+		"waits for its end":   {result(gateways.Verdict{}), "checking"},
+		"is monitored then":   {result(gateways.Verdict{Ended: true}), "monitoring"},
+		"fails with the site": {result(gateways.Verdict{Ended: true, Failure: "500"}), "failed check; back to 1"},
 		"fails with a crash":  {func(s *scene) { s.written(serviceStatus{failure: crash}) }, "failed start; back to 1"},
 		"names a service that runs nowhere": {
 			func(s *scene) {
-				result(siteResult{ended: true})(s)
+				result(gateways.Verdict{Ended: true})(s)
 				s.wanted[0].Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}}
 				s.live[0] = s.wanted[0]
 			},
 			"monitoring; service shop_web has not run, since no node suits it",
 		},
+		"waits for a task that has ended since its check": {
+			func(s *scene) {
+				result(gateways.Verdict{Ended: true})(s)
+				s.written(serviceStatus{})
+			},
+			"checking",
+		},
 		"is not monitored as the first": {
 			func(s *scene) {
-				result(siteResult{ended: true})(s)
+				result(gateways.Verdict{Ended: true})(s)
 				s.r.Order.Fallback = 0
 			},
 			"served",

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/gateways"
 	"github.com/skep-dev/skep/internal/manager/state/reconcile"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes"
@@ -78,15 +79,15 @@ func (d *driver) record(ctx context.Context, results []func(*cluster.Revision)) 
 }
 
 func (d *driver) beginCheck(ctx context.Context, op checkSite) {
-	set := func(result siteResult) {
+	set := func(result gateways.Verdict) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.sites[op.service.Spec.Name] = result
+		d.sites[op.Name] = result
 	}
 
-	set(siteResult{})
+	set(gateways.Verdict{})
 	d.checks.Go(func() {
-		set(op.run(ctx, d.API.Gateways))
+		set(op.Verify(ctx, d.API.Gateways))
 		d.wake()
 	})
 }

@@ -193,7 +193,7 @@ func describeOperation(op operation) string {
 	case backUp:
 		return "back up " + op.service
 	case checkSite:
-		return "check " + op.service.Spec.Name
+		return "check " + op.Name
 	}
 
 	return reflect.TypeOf(op).Name()

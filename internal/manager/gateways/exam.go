@@ -1,0 +1,183 @@
+package gateways
+
+import (
+	"context"
+	"time"
+
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/gatewayapi/feed"
+	"github.com/skep-dev/skep/internal/manager/services/slot"
+	"github.com/skep-dev/skep/internal/manager/state/store"
+)
+
+// unknownLimit is how long an update waits for evidence before it fails.
+const unknownLimit = 2 * CheckLimit
+
+// outcome is one of the three results of a check.
+type outcome int
+
+const (
+	unknown outcome = iota // there is no evidence, or it has yet to be confirmed
+	failed
+	passed
+)
+
+// result is the result of one attempt. Unless that has passed, text says why, and limit how long it may be repeated.
+type result struct {
+	outcome outcome
+	text    string
+	limit   time.Duration
+}
+
+func noEvidence(err error) result {
+	return result{unknown, "the check had no result: " + err.Error(), unknownLimit}
+}
+
+// exam compares a new task of an update with the running version, in several attempts.
+type exam struct {
+	*Checker
+	began time.Time
+
+	excused bool   // the last answer was bad, and so was that of the running version
+	telling Answer // the last answer, unless that was silence
+	links   linkExam
+}
+
+func (e *exam) attempt(ctx context.Context, v store.View, t *cluster.Task) result {
+	s := v.Service(t.ServiceID)
+	if !slot.Checked(v, s) {
+		return result{outcome: passed}
+	}
+
+	if slot.IsSite(v, s) {
+		if r := e.compareSite(ctx, v, t); r.outcome != passed {
+			return r
+		}
+	}
+
+	return e.comparePorts(ctx, v, t)
+}
+
+// compareSite checks the first page of a site and, at the first task of a version, the pages that it leads to.
+func (e *exam) compareSite(ctx context.Context, v store.View, t *cluster.Task) result {
+	req := siteRequest{task: t, node: checkingNode(v, t), pages: e.links.next()}
+	req.crawl = e.findings.of(t.ServiceID).crawl.version != t.SpecVersion
+
+	answer, err := e.checkTask(ctx, v, req)
+	switch {
+	case hasNoSite(err): // a revision says so
+		return result{outcome: passed}
+	case err != nil:
+		return noEvidence(err)
+	}
+
+	if r := e.compareFirstPage(ctx, v, t, answer); r.outcome != passed || !req.crawl {
+		return r
+	}
+
+	return e.compareLinks(ctx, v, req, answer)
+}
+
+func (e *exam) compareFirstPage(ctx context.Context, v store.View, t *cluster.Task, answer Answer) result {
+	if answer.End != feed.VisitUnanswered || e.telling.End == "" {
+		e.telling = answer
+	}
+	if answer.Grade() == Works && !answer.GRPC {
+		return result{outcome: passed}
+	}
+
+	running, grade := e.running(ctx, v, t.ServiceID)
+	if answer.GRPC && !running.GRPC && isPage(running.Visit) {
+		return result{failed, answer.URL + " answers only gRPC, and the running version has a page there", CheckLimit}
+	}
+
+	// One error of the running version may be chance, so it must show twice in a row.
+	noWorse, confirmed := answer.Grade() >= grade, e.excused
+	e.excused = noWorse
+
+	switch {
+	case answer.Grade() == Works, noWorse && confirmed:
+		return result{outcome: passed}
+	case noWorse:
+		return result{unknown, e.telling.failure(), unknownLimit}
+	case e.telling.Grade() == Missing:
+		return result{failed, e.telling.String() + ", unlike the running version " +
+			"(if the page is gone on purpose, answer with 410 or a redirect)", answer.Limit()}
+	}
+
+	return result{failed, e.telling.failure(), answer.Limit()}
+}
+
+// running returns the answer of the oldest task with visitors, which is zero if there is none, and the grade that a new
+// task has to match. Without an answer that is the last one that is known. A closed port never matches.
+func (e *exam) running(ctx context.Context, v store.View, serviceID string) (Answer, Grade) {
+	if t, err := oldestServing(v, serviceID); err == nil {
+		// A closed port says nothing, since the update may have changed the port of the route. Nor does silence, since
+		// the task may have gone with a reboot that the leader has yet to learn of.
+		answer, err := e.checkTask(ctx, v, siteRequest{task: t})
+		if err == nil && answer.Grade() != Closed && answer.End != feed.VisitUnanswered {
+			e.visits.remember(serviceID, answer)
+			return answer, answer.Grade()
+		}
+	}
+
+	return Answer{}, max(e.LastGrade(v, serviceID), Broken)
+}
+
+// compareLinks judges the crawl in an answer to req, and records it once it has passed.
+func (e *exam) compareLinks(ctx context.Context, v store.View, req siteRequest, answer Answer) result {
+	t := req.task
+	e.links.note(answer)
+
+	if e.links.hasErrors() {
+		running, err := e.runningPages(ctx, v, req)
+		if err != nil {
+			return noEvidence(err)
+		}
+		e.links.compare(running)
+	}
+
+	r := e.links.result(time.Since(e.began))
+	if r.outcome == passed {
+		e.findings.setCrawl(t.ServiceID, e.links.record(t))
+	}
+
+	return r
+}
+
+// runningPages returns what the running version answers for the suspects, and its assets. If it has had to stop, or
+// does not give its first page, that is what was last seen of it.
+func (e *exam) runningPages(ctx context.Context, v store.View, req siteRequest) ([]feed.Page, error) {
+	serviceID := req.task.ServiceID
+	last := e.findings.of(serviceID).crawl.pages
+
+	t, err := oldestServing(v, serviceID)
+	if err != nil {
+		return last, nil
+	}
+
+	answer, err := e.checkTask(ctx, v, siteRequest{task: t, node: req.node, crawl: true, pages: e.links.suspects()})
+	switch {
+	case err != nil:
+		return nil, err
+	case answer.Crawl == nil, answer.End == feed.VisitClosed, answer.End == feed.VisitUnanswered:
+		return last, nil
+	}
+
+	return answer.Crawl.Pages, nil
+}
+
+// comparePorts checks that the published ports which have accepted connections before do so again.
+func (e *exam) comparePorts(ctx context.Context, v store.View, t *cluster.Task) result {
+	ports := e.acceptedPorts(ctx, v, t)
+
+	closed, err := e.closedOf(ctx, v, t, ports)
+	switch {
+	case err != nil:
+		return noEvidence(err)
+	case len(closed) > 0:
+		return result{failed, closed[0].regression(), closed[0].limit()}
+	}
+
+	return result{outcome: passed}
+}
