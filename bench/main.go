@@ -78,6 +78,7 @@ func measurements() []measurement {
 		{"deploy", "a changed line until three nodes serve it; an image of 100 MB to a second node beside a registry, and to ten", 5, deploy},
 		{"deploy-ssh", "through ssh with 100 ms round trips: a changed line, and an unchanged deploy of 20 services", 3, deploySSH},
 		{"deploy-ssh-site", "the same changed line for a service with a host name", 3, deploySiteSSH},
+		{"linked-site", "a changed line in a site with 200 links, beside an earlier build: PEER=FILE", 21, linkedSite},
 		{"host-names", "one more host name on a stack that has 500, until three nodes serve it", 5, hostNames},
 		{"values", "through ssh: a changed value until it is live, beside a deploy from the folder", 5, changedValue},
 		{"stack-copy", "a copy of a stack with a PostgreSQL of 1 GB until it answers, beside pg_dump | psql; FS=xfs for that disk", 3, stackCopy},

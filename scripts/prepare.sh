@@ -12,7 +12,7 @@ builds       | filesystems                 | nginx registry                   | 
 data         | filesystems ssh             | cron fuse3 mysql php postgres postgres-official postgres-official-17 redis-8.0 sqlite | conda plugins restic
 engineapi    | node sdks                   | nginx                            | docker-debian node plugins targets
 fleet        |                             |                                  |
-gateway      | browser dns firewalls node  | haproxy                          | conda node
+gateway      | browser dns firewalls node  | haproxy python                   | conda node
 gitdeploys   | filesystems ssh             | nginx postgres python            | conda restic
 incidents    | filesystems dns             | postgres                         |
 manual       | dns firewalls ssh           | postgres postgres-official redis-8.0 |
