@@ -186,6 +186,8 @@ func TestALinkThatIsNoWorseIsNamedAndFailsNothing(t *testing.T) {
 		if !site.got("v3 /cart") || site.got("v2 /cart") {
 			t.Errorf("want only the new version to be crawled: %v", site.requested)
 		}
+
+		f.Do("m1", "stack rollback shop") // to a version in which a link is worse
 	})
 }
 

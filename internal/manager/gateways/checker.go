@@ -12,12 +12,13 @@ import (
 // Checker is an API that also runs the readiness check, for Admission and for revisions. It is safe for concurrent use.
 type Checker struct {
 	*API
-	findings findings
+	findings  findings
+	surveying chan struct{} // has an element for each look of a survey that is in progress
 }
 
 // NewChecker returns a Checker, which reports closed ports on a board.
 func NewChecker(api *API, board *health.Board) *Checker {
-	return &Checker{API: api, findings: findings{board: board}}
+	return &Checker{API: api, findings: findings{board: board}, surveying: make(chan struct{}, surveysAtOnce)}
 }
 
 // findings is what the leader has seen of the versions that had visitors. An update that stops its tasks first has

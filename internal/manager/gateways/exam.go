@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/gatewayapi/feed"
 	"github.com/skep-dev/skep/internal/manager/services/slot"
@@ -61,7 +63,7 @@ func (e *exam) attempt(ctx context.Context, v store.View, t *cluster.Task) resul
 // compareSite checks the first page of a site and, at the first task of a version, the pages that it leads to.
 func (e *exam) compareSite(ctx context.Context, v store.View, t *cluster.Task) result {
 	req := siteRequest{task: t, node: checkingNode(v, t), pages: e.links.next()}
-	req.crawl = e.findings.of(t.ServiceID).crawl.version != t.SpecVersion
+	req.crawl = e.findings.of(t.ServiceID).crawl.version != t.SpecVersion && !rollsBack(v, v.Service(t.ServiceID))
 
 	answer, err := e.checkTask(ctx, v, req)
 	switch {
@@ -76,6 +78,16 @@ func (e *exam) compareSite(ctx context.Context, v store.View, t *cluster.Task) r
 	}
 
 	return e.compareLinks(ctx, v, req, answer)
+}
+
+// rollsBack reports whether a service returns to an earlier version. A link that was broken then must not prevent that.
+func rollsBack(v store.View, s *cluster.Service) bool {
+	if s.Update != nil && s.Update.State == swarm.UpdateStateRollbackStarted {
+		return true
+	}
+
+	current := store.History(v, s.Spec.Labels[cluster.LabelStack]).Current()
+	return current.BackTo != 0 && current.Phase.UnderWay()
 }
 
 func (e *exam) compareFirstPage(ctx context.Context, v store.View, t *cluster.Task, answer Answer) result {

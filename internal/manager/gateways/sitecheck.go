@@ -247,13 +247,14 @@ func (c *Checker) CheckSite(ctx context.Context, serviceID string) (Answer, erro
 
 // oldestServing returns the oldest task of a service that has visitors, or else errStopped or errNoTask.
 func oldestServing(v store.View, serviceID string) (*cluster.Task, error) {
-	if tasks := servingTasks(v, serviceID); len(tasks) > 0 {
-		return tasks[0], nil
-	}
+	s, tasks := v.Service(serviceID), servingTasks(v, serviceID)
 
-	s := v.Service(serviceID)
 	switch {
-	case s == nil, cluster.Job(s.Spec), slot.ScheduleOf(s) != nil:
+	case s == nil:
+		return nil, errStopped
+	case len(tasks) > 0:
+		return tasks[0], nil
+	case cluster.Job(s.Spec), slot.ScheduleOf(s) != nil:
 		return nil, errStopped
 	case s.Spec.Mode.Global != nil && !slices.ContainsFunc(v.TasksOf(s.ID), (*cluster.Task).Active):
 		return nil, errStopped

@@ -11,8 +11,12 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 )
 
-// maxSurveyPause is the longest time between two looks at a service whose ports are closed, or whose site fails.
-const maxSurveyPause = time.Minute
+const (
+	// maxSurveyPause is the longest time between two looks at a service whose ports are closed, or whose site fails.
+	maxSurveyPause = time.Minute
+	// surveysAtOnce bounds the work after an election, when all services need a survey.
+	surveysAtOnce = 8
+)
 
 // surveys plans the looks at running versions, which give the next update its findings. A service gets one when it has
 // a new version or the swarm a new leader, until its ports are open and its pages known.
@@ -94,22 +98,35 @@ func (c *Checker) runSurvey(ctx context.Context, serviceID string) {
 		}
 		name = v.Service(serviceID).Spec.Name
 
-		if next.pages {
-			_ = c.crawlServing(ctx, v, next.task) // it is repeated, and the site's visits report a failure
-		}
-		if next.ports {
-			closed, err := c.surveyPorts(ctx, v, next.task)
-			switch {
-			case err != nil: // what was reported stays
-			case len(closed) == 0:
-				c.findings.reportClosed(name, "")
-			case time.Since(began) >= portWait:
-				c.findings.reportClosed(name, summary(closed))
-			}
+		switch closed, err := c.look(ctx, v, next); {
+		case err != nil: // what was reported stays
+		case len(closed) == 0:
+			c.findings.reportClosed(name, "")
+		case time.Since(began) >= portWait:
+			c.findings.reportClosed(name, summary(closed))
 		}
 
 		if !reconcile.Sleep(ctx, min(250*time.Millisecond+time.Since(began)/10, maxSurveyPause)) {
 			return
 		}
 	}
+}
+
+// look makes one attempt at a survey, and returns the ports that are closed.
+func (c *Checker) look(ctx context.Context, v store.View, s survey) ([]ClosedPort, error) {
+	select {
+	case c.surveying <- struct{}{}:
+		defer func() { <-c.surveying }()
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+
+	if s.pages {
+		_ = c.crawlServing(ctx, v, s.task) // it is repeated, and the site's visits report a failure
+	}
+	if !s.ports {
+		return nil, nil
+	}
+
+	return c.surveyPorts(ctx, v, s.task)
 }
