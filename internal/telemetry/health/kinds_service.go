@@ -114,7 +114,6 @@ var serviceRules = []Rule{
 		Silent: "The deploy has said so, and a port may be published for later use.",
 		Title:  "A published port of service NAME accepts no connections",
 		When:   "A task has run for ten seconds without listening on the port.",
-		Remedy: "Let the program listen on 0.0.0.0 at the target port, or remove the port.",
 		text:   "service %[1]s: %[2]s",
 	},
 	{
