@@ -54,6 +54,7 @@ func (s *Server) send(ctx context.Context, req datacall.Request, leader io.Write
 // sendDir is send for the directory that has the volume's files.
 func (s *Server) sendDir(ctx context.Context, req datacall.Request, dir string, leader io.Writer) (stats transfer.Stats, err error) {
 	pass := transfer.Pass{Point: s.viewDir, Source: dir, Still: req.Still}
+	pass.Settled = s.stills.Manifest(req.Volumes[0].Name)
 	if pass.Before, err = s.manifestPath(req, req.Pass-1); err != nil {
 		return stats, err
 	}

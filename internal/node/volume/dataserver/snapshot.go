@@ -116,16 +116,10 @@ func (p *passes) take(ctx context.Context, names []string, req datacall.Request)
 		return reply, nil
 	}
 
-	// A pass that outlasts the freeze goes on, so that the copies need not be made anew and the leader learns its length.
-	var copying time.Duration
-	reply.Pause, err = p.freeze(ctx, names, ident.New(), req.Pause, func(context.Context) error {
-		began := time.Now()
-		stats, err := p.update(ctx, names, still.Frozen)
-		reply.CPU, copying = reply.CPU+stats.CPU, time.Since(began)
-		return err
-	})
+	frozen, err := p.freeze(ctx, names, ident.New(), req.Pause)
+	reply.Pause, reply.CPU = frozen.pause, reply.CPU+frozen.cpu
 	if errors.Is(err, engine.ErrFrozenTooLong) {
-		reply.Pause = max(reply.Pause, copying)
+		reply.Pause = max(reply.Pause, frozen.copying)
 		err = datacall.Obstructed{Obstacle: datacall.TooSlow, Err: fmt.Errorf("the changes could not be copied within a freeze of %s", req.Pause)}
 	}
 
@@ -161,6 +155,7 @@ func (p *passes) update(ctx context.Context, names []string, mode still.Mode) (s
 		}
 
 		stats, err := s.stills.Update(ctx, name, data.Path, mode)
+		sum.Rechecked += stats.Rechecked
 		if err != nil {
 			return sum, fmt.Errorf("the snapshot of volume %s: %w", name, err)
 		}
@@ -178,33 +173,68 @@ func (p *passes) update(ctx context.Context, names []string, mode still.Mode) (s
 	return sum, nil
 }
 
-// freeze calls update while no container can write to the volumes, and so makes their copies the snapshot with an id. All
-// are made in one freeze, since a database may have its log in a second volume.
-func (p *passes) freeze(ctx context.Context, names []string, id string, limit time.Duration, update func(context.Context) error) (pause time.Duration, err error) {
+// freezeCost is what passes.freeze has taken.
+type freezeCost struct {
+	pause   time.Duration // the longest freeze
+	copying time.Duration // the last frozen pass, which may have outlasted its freeze
+	cpu     time.Duration
+}
+
+// freeze makes the copies of volumes the snapshot with an id. If the freeze did not suffice to compare large open files
+// again, as after a first copy, that is finished while their tasks run, and a second freeze follows.
+func (p *passes) freeze(ctx context.Context, names []string, id string, limit time.Duration) (freezeCost, error) {
+	var cost freezeCost
+	stats, err := p.updateFrozen(ctx, names, id, limit, &cost)
+	if !errors.Is(err, engine.ErrFrozenTooLong) || stats.Rechecked <= catchUp {
+		return cost, err
+	}
+
+	stats, err = p.update(ctx, names, still.BeforeFreeze)
+	cost.cpu += stats.CPU
+	if err == nil {
+		_, err = p.updateFrozen(ctx, names, id, limit, &cost)
+	}
+
+	return cost, err
+}
+
+// updateFrozen is update while no container can write to the volumes. All are copied in one freeze, since a database
+// may have its log in a second volume.
+func (p *passes) updateFrozen(ctx context.Context, names []string, id string, limit time.Duration,
+	cost *freezeCost) (stats transfer.Stats, err error) {
 	if err := p.freezing.LockContext(ctx); err != nil {
-		return 0, err
+		return stats, err
 	}
 	defer p.freezing.Unlock()
 
+	// A pass that outlasts the freeze goes on, so that the copies need not be made anew and the leader learns its length.
+	update := func(context.Context) (err error) {
+		began := time.Now()
+		stats, err = p.update(ctx, names, still.Frozen)
+		cost.copying, cost.cpu = time.Since(began), cost.cpu+stats.CPU
+		return err
+	}
+
 	for range 3 { // Freeze returns errdefs.ErrUnavailable if a container has started meanwhile
 		began := time.Now()
+		var pause time.Duration
 		if pause, err = p.server.Engine.Freeze(ctx, names, limit, update); err == nil {
 			p.server.stills.SetSnapshot(names, still.Snapshot{ID: id, At: began})
 		}
+
+		cost.pause = max(cost.pause, pause)
 		if !errdefs.IsUnavailable(err) {
 			break
 		}
 	}
 
-	return pause, err
+	return stats, err
 }
 
 // freezeForBackup answers datacall.Freeze.
 func (p *passes) freezeForBackup(ctx context.Context, names []string, req datacall.Request) (time.Duration, error) {
-	pause, err := p.freeze(ctx, names, req.Backup, req.Pause, func(ctx context.Context) error {
-		_, err := p.update(ctx, names, still.Frozen)
-		return err
-	})
+	cost, err := p.freeze(ctx, names, req.Backup, req.Pause)
+	pause := cost.pause
 	if errors.Is(err, engine.ErrFrozenTooLong) {
 		return pause, fmt.Errorf("the changes could not be copied within a freeze of %s: raise %s, or use %s",
 			req.Pause, labels.BackupFreezeLimit, labels.BackupCommand)

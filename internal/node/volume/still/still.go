@@ -147,11 +147,27 @@ func (c *Copies) List(ctx context.Context, which Selection) (list []Copy) {
 	return list
 }
 
-// Complete reports whether the last Update of a copy has succeeded, and the copy is still there.
+// markFormat is the content of a mark, with the space of its copy. The number is raised when the copies of earlier
+// releases cannot be trusted, so that each is made anew and its standby is compared with it in full.
+const markFormat = "%d format 2"
+
+// Complete reports whether the last Update of a copy has gone through the whole volume, and the copy is still there.
 func (c *Copies) Complete(name string) bool {
 	_, _, mark := c.files(name)
-	_, err := os.Stat(mark)
+	text, _ := os.ReadFile(mark)
+	_, err := fmt.Sscanf(string(text), markFormat, new(int64))
+
 	return err == nil
+}
+
+// Manifest returns the file for transfer.Pass.Settled in other passes over a volume, or "".
+func (c *Copies) Manifest(name string) string {
+	if !c.Complete(name) {
+		return ""
+	}
+
+	_, manifest, _ := c.files(name)
+	return manifest
 }
 
 // Drop deletes the copy of a volume unless it is held, and reports whether it has.
@@ -197,19 +213,22 @@ func (c *Copies) Update(ctx context.Context, name, source string, mode Mode) (st
 		Point: c.Point, Source: source, Before: manifest, After: manifest + ".new", Still: mode == Frozen, SkipHot: mode == BeforeFreeze,
 	}
 	// The mark is removed for the time of the pass. If there is none, the copy cannot be trusted and is made anew.
-	if os.Remove(mark) != nil {
+	if !c.Complete(name) || os.Remove(mark) != nil {
 		pass.Before = ""
 		if err := errors.Join(c.Remove(name), os.MkdirAll(dest, 0o700), os.MkdirAll(c.RunDir, 0o700)); err != nil {
 			return transfer.Stats{}, err
 		}
 	}
-	if stats, err = pass.Copy(ctx, dest); err != nil {
+
+	stats, err = pass.Copy(ctx, dest)
+	if err != nil && !errors.Is(err, transfer.ErrNotStill) {
 		return stats, err
 	}
 	if err := os.Rename(pass.After, manifest); err != nil {
 		return stats, err
 	}
-	return stats, os.WriteFile(mark, fmt.Append(nil, stats.Space), 0o600)
+
+	return stats, errors.Join(err, os.WriteFile(mark, fmt.Appendf(nil, markFormat, stats.Space), 0o600))
 }
 
 // Remove deletes the copy of a volume.

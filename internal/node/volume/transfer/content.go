@@ -38,7 +38,15 @@ func (w *walker) regular(f *file, e entry) error {
 	if err != nil {
 		return markVanished(err)
 	}
+
 	size := e.version.size
+	if f.old.describes(e) {
+		w.stats.Rechecked += size
+	}
+	if e.recheck, err = w.nextRecheck(fd, f, e); err != nil {
+		return err
+	}
+
 	// Mapped writes may go unnoticed if the file system does not track them, or if the file has dirty pages in a still
 	// pass, which does not write them back. The next pass then reads the file again.
 	e.reread = e.reread || !w.tracksMmap || w.still && !isClean(fd, size)

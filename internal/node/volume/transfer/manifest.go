@@ -20,7 +20,8 @@ type entry struct {
 	target  string // of a symbolic or hard link
 	device  int64  // of a device node
 	version version
-	reread  bool // the source can change without getting another version
+	reread  bool // a later write may leave the version as it is
+	recheck recheck
 }
 
 // hardLink is the type of all names of an inode but the first. Only the first name may update an inode of the
@@ -49,11 +50,11 @@ const (
 )
 
 func (e *encoder) entry(n entry) {
-	reread, v := int64(0), n.version
+	flags, v := int64(n.recheck)<<1, n.version
 	if n.reread {
-		reread = 1
+		flags |= 1
 	}
-	e.ints(int64(n.depth), int64(n.typ), n.device, v.inode, v.ctime, v.mtime, v.size, reread)
+	e.ints(int64(n.depth), int64(n.typ), n.device, v.inode, v.ctime, v.mtime, v.size, flags)
 	e.string(n.name)
 	e.string(n.target)
 }
@@ -111,9 +112,12 @@ func (m *manifestReader) peek(depth int) *entry {
 		d := m.in
 		m.pending, m.block, m.entry = true, block{}, entry{
 			depth: int(d.upTo(maxDepth)), typ: uint16(d.int()), device: d.int(),
-			version: version{d.int(), d.int(), d.int(), d.int()}, reread: d.int() != 0,
-			name: d.string(maxName), target: d.string(maxPath),
+			version: version{d.int(), d.int(), d.int(), d.int()},
 		}
+		flags := d.int()
+		m.entry.reread, m.entry.recheck = flags&1 != 0, recheck(flags>>1)
+		m.entry.name, m.entry.target = d.string(maxName), d.string(maxPath)
+
 		if m.entry.typ == unix.S_IFREG {
 			m.nextBlock()
 		}
@@ -128,6 +132,22 @@ func (m *manifestReader) peek(depth int) *entry {
 func (m *manifestReader) take() entry {
 	m.pending = false
 	return m.entry
+}
+
+// seek skips to a name in the directory whose names have the given depth, or past its place. Calls must be in the order
+// of the walk.
+func (m *manifestReader) seek(depth int, name string) {
+	for {
+		next := m.peek(depth)
+		if next == nil || next.name > name || m.take().name == name {
+			return
+		}
+	}
+}
+
+// lists reports whether seek has found the version of e, and that needs no recheck.
+func (m *manifestReader) lists(e entry) bool {
+	return m.entry.describes(e) && m.entry.recheck == noRecheck
 }
 
 func (m *manifestReader) nextBlock() {

@@ -6,6 +6,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,16 +23,16 @@ const (
 	// maxDepth limits the nesting of directories, each of which takes a descriptor.
 	maxDepth = 2048
 
-	// minAge is how old a ctime must be to show all later changes. It covers the kernel's coarse clock, and
-	// direct writes, which set the ctime when they are submitted.
+	// minAge is how old a ctime must be for a later write to change it, given the kernel's coarse clock. It says
+	// nothing about the end of earlier writes; see recheck.
 	minAge = time.Second
 
 	// hotAge is for how long after a change a file is expected to change again.
 	hotAge = 10 * time.Second
 )
 
-// Pass is one pass over a tree. After a pass that failed, its manifest must be discarded, and Describe must replace
-// it if the destination is used again.
+// Pass is one pass over a tree. After a pass that failed, except with ErrNotStill, its manifest must be discarded, and
+// Describe must replace it if the destination is used again.
 type Pass struct {
 	// Point is an empty directory for the mounts of a rootfs.View. Simulations, which are not root, leave it empty.
 	Point  string
@@ -46,7 +47,14 @@ type Pass struct {
 	SkipHot bool
 	// Known is the manifest of the Copy that has made Source, or "". With it, only the blocks that are sent are read.
 	Known string
+	// Settled is the manifest of other passes over Source, or "". Files that those no longer compare have no write
+	// under way, which spares a still pass reading them again.
+	Settled string
 }
+
+// ErrNotStill means that the source has changed during a still pass. Copy has completed all the same, so its manifest
+// is valid.
+var ErrNotStill = errors.New("changed while it was copied")
 
 // Stats describes a tree and what a pass copied of it.
 type Stats struct {
@@ -54,6 +62,8 @@ type Stats struct {
 	Size    int64 // bytes of data in the whole tree, without holes and further hard links
 	Changed int64 // bytes of data sent or written; reflinks do not count
 	Space   int64 // estimate of the disk space that the destination does not share with the source
+	// Rechecked is the size of the files that were compared only because a write to them may have been under way.
+	Rechecked int64
 	// Modified is false if the source was still what the previous pass had found when this one began.
 	Modified bool
 	CPU      time.Duration
@@ -121,6 +131,10 @@ func (p Pass) run(ctx context.Context, w *walker, dest string, walk func(*walker
 		return Stats{}, err
 	}
 	defer w.known.close()
+	if w.settled, err = openManifest(ctx, p.Settled); err != nil {
+		w.settled = &manifestReader{} // it only saves time
+	}
+	defer w.settled.close()
 
 	// After gets a new inode, since it may be the same file as Before.
 	if err := os.Remove(p.After); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -143,7 +157,7 @@ func (p Pass) run(ctx context.Context, w *walker, dest string, walk func(*walker
 	if err := w.after.close(); err != nil {
 		return w.stats, err
 	}
-	return w.stats, after.Close()
+	return w.stats, cmp.Or(after.Close(), w.notStill)
 }
 
 // Receive applies one pass to the existing directory dest, which no container uses; it reads nothing after that

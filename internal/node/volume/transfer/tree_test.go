@@ -50,19 +50,30 @@ func mount(t *testing.T, fstype string, options ...string) string {
 	case "tmpfs":
 		check(t, unix.Mount("tmpfs", dir, "tmpfs", 0, strings.Join(options, ",")))
 	default:
-		if _, err := exec.LookPath("mkfs." + fstype); err != nil {
-			testenv.Missing(t, "needs mkfs.%s", fstype)
-		}
-		image := filepath.Join(t.TempDir(), "image")
-		check(t, os.WriteFile(image, nil, 0o600), os.Truncate(image, 512<<20))
-		if out, err := exec.Command("mkfs."+fstype, append(options, "-q", image)...).CombinedOutput(); err != nil {
-			t.Fatalf("mkfs: %v: %s", err, out)
-		}
-		if out, err := exec.Command("mount", "-o", "loop", image, dir).CombinedOutput(); err != nil {
-			t.Skipf("needs a loop mount of %s: %v: %s", fstype, err, out)
-		}
+		return mountImage(t, filepath.Join(t.TempDir(), "image"), fstype, options...)
 	}
 	t.Cleanup(func() { check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	return dir
+}
+
+// mountImage returns the root of a new file system in the file image.
+func mountImage(t *testing.T, image, fstype string, options ...string) string {
+	t.Helper()
+	if _, err := exec.LookPath("mkfs." + fstype); err != nil {
+		testenv.Missing(t, "needs mkfs.%s", fstype)
+	}
+
+	check(t, os.WriteFile(image, nil, 0o600), os.Truncate(image, 512<<20))
+	if out, err := exec.Command("mkfs."+fstype, append(options, "-q", image)...).CombinedOutput(); err != nil {
+		t.Fatalf("mkfs: %v: %s", err, out)
+	}
+
+	dir := t.TempDir()
+	if out, err := exec.Command("mount", "-o", "loop", image, dir).CombinedOutput(); err != nil {
+		t.Skipf("needs a loop mount of %s: %v: %s", fstype, err, out)
+	}
+	t.Cleanup(func() { check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+
 	return dir
 }
 

@@ -16,7 +16,7 @@ import (
 )
 
 // errVanished means that a name no longer leads to the file whose status was read.
-var errVanished = errors.New("changed while it was copied")
+var errVanished = errors.New("vanished")
 
 // errNotAsKnown means that the source differs from Pass.Known.
 var errNotAsKnown = fmt.Errorf("%w: the copy differs from its manifest", ErrDamaged)
@@ -30,6 +30,7 @@ type walker struct {
 	minAge   time.Duration
 	before   *manifestReader
 	known    *manifestReader
+	settled  *manifestReader
 	after    *encoder
 	emit     func(operation) error
 	cloner   *destination // nil without reflinks
@@ -43,6 +44,7 @@ type walker struct {
 	entered    int      // how many directories of path the destination has entered
 	links      map[inode]firstLink
 	stats      Stats
+	notStill   error // for the first file that vanished in a still pass
 }
 
 type inode struct{ device, number uint64 }
@@ -79,6 +81,7 @@ func (w *walker) walk() error {
 		return err
 	}
 	w.seed, w.buf, w.links = w.before.seed(), make([]byte, readSize), map[inode]firstLink{}
+	w.settled.seed()
 	if w.known.isOpen() { // the next manifest gets its hashes
 		w.after.ints(int64(w.known.seed()))
 	} else {
@@ -172,12 +175,18 @@ func (w *walker) child(f *file) error {
 		}
 	}
 
+	w.settled.seek(len(w.path), f.name)
+
 	err := w.visit(f)
 	if err == nil {
 		w.stats.Files++
 	}
-	if w.still || !errors.Is(err, errVanished) { // in a still pass, a vanished file is an error
+	if !errors.Is(err, errVanished) {
 		return err
+	}
+
+	if w.still && w.notStill == nil {
+		w.notStill = fileError(w.path, ErrNotStill)
 	}
 	w.stats.Modified = true
 	if f.old.typ == 0 {
@@ -217,7 +226,7 @@ func (w *walker) visit(f *file) (err error) {
 	w.stats.Modified = w.stats.Modified || e.version != f.old.version
 	created := f.old.typ != e.typ
 	switch {
-	case f.old.describes(e), w.leavesToStillPass(f, e):
+	case f.old.describes(e) && !f.old.recheck.isDue(w.still), w.leavesToStillPass(f, e):
 		err = w.unchanged(f.old)
 	case e.typ == unix.S_IFREG:
 		err = w.regular(f, e)
@@ -262,8 +271,8 @@ func (w *walker) isMountPoint(st unix.Statx_t) bool {
 	return st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
 }
 
-// entry returns the entry for a file of which only the status has been read. Any later change, also while the file is
-// read, gives it another version, unless its ctime is younger than minAge: then reread is set.
+// entry returns the entry for a file of which only the status has been read. Any change that begins later gives it
+// another version, unless its ctime is younger than minAge: then reread is set.
 func (w *walker) entry(f *file) entry {
 	st, ctime, minAge := &f.stat, timeOf(f.stat.Ctime), w.minAge
 	if st.Ctime.Nsec == 0 { // the file system may store whole seconds
@@ -276,7 +285,7 @@ func (w *walker) entry(f *file) entry {
 	}
 }
 
-// describes reports whether the file of the current entry is known to be unchanged since e was made.
+// describes reports whether no change of the file of the current entry has begun since e was made.
 func (e entry) describes(current entry) bool {
 	return e.typ == current.typ && e.version == current.version && !e.reread
 }
