@@ -24,6 +24,8 @@ type Loss struct {
 	// At is the time of that copy. Seconds is the longest that the stretch of writes after it can be.
 	At      time.Time `json:",omitzero"`
 	Seconds int64
+	// Volatile has the volumes of a Redis without its append-only file. Their copies also lack what it had not saved.
+	Volatile []string `json:",omitempty"`
 	// Automatic means that the recovery needs no command.
 	Automatic bool
 	// Reason says why there is no recent standby, or no automatic recovery although a label asks for one.

@@ -382,17 +382,24 @@ func TestAKeptVolumeIsBackedUpWithoutALabelWhileItChanges(t *testing.T) {
 	})
 }
 
-func TestARedisWithoutItsLogGetsNoPasses(t *testing.T) {
+func TestNoFileEndsTheSyncsAndStatusSaysWhatARedisLacks(t *testing.T) {
 	withJournal(t, "m1 w1 w2", "", func(t *testing.T, j journal) {
-		j.Do("m1", "exec db.1 touch /d/dump.rdb")
 		backups.AddShare(j.Fleet, "m1")
-		j.writeAndWait("first")
-		j.write("second")
-		time.Sleep(11 * time.Minute)
 
-		l := j.loss()
-		if n := len(backups.Of(j.Fleet, "m1", "db")); n != 1 || l.Source != cluster.FromBackup || l.Seconds < 660 || !strings.Contains(l.Reason, "appendonly") {
-			t.Errorf("it has %d backups, and the loss is %+v", n, l)
+		for _, content := range []string{"upload", "REDIS0012"} {
+			j.Do("m1", "exec db.1 sh -c", "echo "+content+" >/d/dump.rdb")
+			before := len(backups.Of(j.Fleet, "m1", "db"))
+			time.Sleep(11 * time.Minute)
+
+			l, after := j.loss(), len(backups.Of(j.Fleet, "m1", "db"))
+			if l.Source != cluster.FromStandby || l.Seconds > 120 || after == before {
+				t.Errorf("with %s, it has %d more backups, and the loss is %+v", content, after-before, l)
+			}
+
+			status := j.Do("m1", "status")
+			if strings.Contains(status, "Redis has not saved") != (content != "upload") {
+				t.Errorf("with %s, the status is:\n%s", content, status)
+			}
 		}
 	})
 }
@@ -546,7 +553,7 @@ func TestTheDefaultKeepsNamedVolumesAndDatabasesOfOneReplica(t *testing.T) {
 			f.Do("m1", "service create --name "+name+" "+flags+volumeHolder)
 		}
 		f.Do("m1", "exec postgres.1 touch /d/PG_VERSION")
-		f.Do("m1", "exec cache.1 touch /d/dump.rdb")
+		f.Do("m1", "exec cache.1 sh -c", "echo REDIS0012 >/d/dump.rdb")
 		time.Sleep(10 * time.Second)
 
 		f.Do("m1", "service update -q --force postgres")

@@ -24,7 +24,7 @@ func Stretch(seconds int64) string {
 // CostOfNode says in a few words which writes the loss of a node would cost.
 func CostOfNode(all []skepapi.Loss, nodeID string) string {
 	worst, found := int64(0), false
-	var without []string
+	var without, volatile []string
 
 	for _, l := range all {
 		if l.NodeID != nodeID {
@@ -32,6 +32,7 @@ func CostOfNode(all []skepapi.Loss, nodeID string) string {
 		}
 
 		worst, found = max(worst, l.Seconds), true
+		volatile = append(volatile, l.Volatile...)
 		if without = append(without, l.Directories...); l.Source == "" {
 			without = append(without, l.Volumes...)
 		}
@@ -43,6 +44,9 @@ func CostOfNode(all []skepapi.Loss, nodeID string) string {
 		return fmt.Sprintf("all of %s and %d more", without[0], len(without)-1)
 	case len(without) == 1:
 		return "all of " + without[0]
+	case len(volatile) > 0:
+		return fmt.Sprintf("the last %s, and what Redis has not saved to %s (start it with --appendonly yes)",
+			Stretch(worst), strings.Join(volatile, ", "))
 	case found:
 		return "the last " + Stretch(worst)
 	}
@@ -64,6 +68,9 @@ func Recovery(l skepapi.Loss) string {
 
 	text := fmt.Sprintf("%s: from %s, without what was written after %s (at most %s).",
 		subject, source, l.At.UTC().Format(cluster.BackupTime), Stretch(l.Seconds))
+	if len(l.Volatile) > 0 {
+		text += " It also lacks what Redis had not saved by then, since that runs without --appendonly yes."
+	}
 	if len(l.Directories) > 0 {
 		text += " The directory " + strings.Join(l.Directories, ", ") + " has no copy, and its service goes on waiting for it."
 	}

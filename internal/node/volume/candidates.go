@@ -29,7 +29,7 @@ func (k Keeper) AttachDatabases(ctx context.Context) (err error) {
 			continue
 		}
 
-		if found, _ := findDatabase(data.Path, "."); found.kind == "" || found.volatile {
+		if found, _ := findDatabase(data.Path, "."); !found.isDurable() {
 			continue
 		}
 

@@ -14,8 +14,8 @@ import (
 	"github.com/skep-dev/skep/internal/nodeapi"
 )
 
-// databaseFiles are the names by which the directory of a server is recognised. The first match counts. If dir is
-// empty, the directory may have any name.
+// databaseFiles are the names by which the directory of a server is recognised. If dir is empty,
+// the directory may have any name.
 var databaseFiles = []struct{ kind, dir, name string }{
 	{"PostgreSQL", "", "PG_VERSION"},
 	{"MariaDB", "", "aria_log_control"},
@@ -23,19 +23,27 @@ var databaseFiles = []struct{ kind, dir, name string }{
 	{"MongoDB", "", "WiredTiger"},
 	{"Redis", "", "appendonly.aof"},
 	{"Redis", "", "appendonlydir"},
-	{"Redis", "", volatileFile},
 	{"etcd", "member", "wal"},
 	{"RabbitMQ", "msg_stores", "vhosts"},
 }
 
-// volatileFile is all that a Redis without its append-only file writes.
-const volatileFile = "dump.rdb"
+// hasRedisDump reports whether a directory has the only file that a Redis without its append-only file writes.
+func hasRedisDump(dir *os.File) bool {
+	magic := make([]byte, 5)
+	_, err := ReadStart(dir, "dump.rdb", magic)
+
+	return err == nil && (string(magic) == "REDIS" || string(magic) == "VALKE") // Valkey 9 writes its own name
+}
 
 // database is the server whose files a search has found. If there is none, it is zero.
 type database struct {
 	kind     string // of databaseFiles
 	volatile bool   // see cluster.VolumeCopy
 }
+
+func (d database) isDurable() bool { return d.kind != "" && !d.volatile }
+
+func (d database) endsSearch() bool { return d.kind != "" && d.kind != "Redis" }
 
 const (
 	// Limits of one search: the depth, the directories in all, and the entries that are read of each.
@@ -146,16 +154,19 @@ func (c Contents) Content(name, subpath string) (kind string, fresh bool) {
 }
 
 // findDatabase returns the server whose files are nearest to a folder of a volume, and the number of
-// directories that it has searched.
+// directories that it has searched. Redis counts only if there is no other server, since its data has less protection.
 func findDatabase(dataPath, folder string) (found database, dirs int) {
 	root, err := unix.Open(dataPath, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return found, 0
 	}
 	defer unix.Close(root)
-	for queue := []string{folder}; found.kind == "" && dirs < min(len(queue), searchDirs); dirs++ {
-		var subdirs []string
-		found, subdirs = searchDir(root, queue[dirs])
+
+	for queue := []string{folder}; !found.endsSearch() && dirs < min(len(queue), searchDirs); dirs++ {
+		server, subdirs := searchDir(root, queue[dirs])
+		if server.endsSearch() || server.kind != "" && !found.isDurable() {
+			found = server
+		}
 		if isTop := dirs == 0; isTop || len(subdirs) <= maxSubdirs {
 			queue = append(queue, subdirs...)
 		}
@@ -183,15 +194,15 @@ func postgresVersion(dataPath string) (version int) {
 	return version
 }
 
-// searchDir returns the server whose files a directory below root has, or else its subdirectories. A container
-// may change them meanwhile, so the kernel refuses every link and mount on the way.
-func searchDir(root int, name string) (none database, subdirs []string) {
+// searchDir returns the server whose files a directory below root has and, unless that ends the search, its subdirectories.
+// A container may change them meanwhile, so the kernel refuses every link and mount on the way.
+func searchDir(root int, name string) (found database, subdirs []string) {
 	fd, err := unix.Openat2(root, name, &unix.OpenHow{
 		Flags:   unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC,
 		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_NO_XDEV,
 	})
 	if err != nil {
-		return none, nil
+		return found, nil
 	}
 	dir := os.NewFile(uintptr(fd), name)
 	defer dir.Close()
@@ -201,11 +212,18 @@ func searchDir(root int, name string) (none database, subdirs []string) {
 		}
 		var st unix.Stat_t
 		if unix.Fstatat(fd, file.name, &st, unix.AT_SYMLINK_NOFOLLOW) == nil && st.Mode&unix.S_IFMT != unix.S_IFLNK {
-			return database{file.kind, file.name == volatileFile}, nil
+			found = database{kind: file.kind}
+		}
+		if found.endsSearch() {
+			return found, nil
 		}
 	}
+	if found.kind == "" && hasRedisDump(dir) {
+		found = database{kind: "Redis", volatile: true}
+	}
+
 	if strings.Count(name, "/") >= searchDepth {
-		return none, nil
+		return found, nil
 	}
 	entries, _ := dir.ReadDir(searchEntries) // those before an error still count
 	for _, e := range entries {
@@ -214,5 +232,5 @@ func searchDir(root int, name string) (none database, subdirs []string) {
 		}
 	}
 	slices.Sort(subdirs)
-	return none, subdirs
+	return found, subdirs
 }

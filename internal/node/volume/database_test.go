@@ -13,7 +13,7 @@ func createFiles(t *testing.T, dir string, names ...string) {
 	t.Helper()
 	for _, name := range names {
 		name = filepath.Join(dir, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, nil, 0o600)); err != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, []byte("REDIS"), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -25,6 +25,9 @@ func TestADatabaseIsRecognisedByItsFiles(t *testing.T) {
 		"ibdata1":                             "MySQL",
 		"ibdata1 aria_log_control":            "MariaDB",
 		"WiredTiger old/dump.rdb":             "MongoDB",
+		"dump.rdb db/PG_VERSION":              "PostgreSQL",
+		"appendonly.aof db/ibdata1":           "MySQL",
+		"dump.rdb":                            "Redis",
 		"appendonlydir/manifest":              "Redis",
 		"default.etcd/member/wal/0.wal":       "etcd",
 		"mnesia/rabbit@a/msg_stores/vhosts/x": "RabbitMQ",

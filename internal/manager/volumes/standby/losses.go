@@ -78,6 +78,7 @@ func (f *facts) optionsOf(now time.Time, v store.View, u *Unit) (all []Option) {
 		o := Option{Set: s, Loss: skepapi.Loss{
 			NodeID: u.Home, Node: slot.NodeName(v, s.Volumes[0], u.Home), Volumes: s.Names(), Lost: s.IsLost(v), Directories: u.Directories,
 		}}
+		o.Volatile = s.volatileVolumes()
 		for _, service := range s.Services {
 			o.Services, o.ServiceIDs = append(o.Services, service.Spec.Name), append(o.ServiceIDs, service.ID)
 		}

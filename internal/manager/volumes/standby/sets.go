@@ -191,7 +191,8 @@ func (s *Set) isPresent(v store.View) bool {
 	return v.Node(s.Unit.Home).Up() && !slices.ContainsFunc(s.Volumes, absent)
 }
 
-// exemption returns why the set gets no passes, which would interrupt its service or mislead. It returns "" if it does.
+// exemption returns the user's choice because of which the set gets no passes, or "". It must not depend on what the
+// volumes contain, since tasks write that.
 func (s *Set) exemption() string {
 	for _, service := range s.Services {
 		o := service.Options()
@@ -203,13 +204,18 @@ func (s *Set) exemption() string {
 		}
 	}
 
+	return ""
+}
+
+// volatileVolumes returns the names of the volumes whose server has its newest writes only in memory.
+func (s *Set) volatileVolumes() (names []string) {
 	for _, o := range s.Volumes {
 		if c := o.CopyOn(o.Home); c != nil && c.Volatile {
-			return "Redis has its newest writes only in memory; start it with --appendonly yes"
+			names = append(names, o.Name)
 		}
 	}
 
-	return ""
+	return names
 }
 
 // isOff reports whether one of the set's services has a label with false.
