@@ -2,15 +2,12 @@ package layerdb
 
 import (
 	"encoding/binary"
-	"io"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/cyphar/filepath-securejoin/pathrs-lite"
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -22,15 +19,6 @@ import (
 const maxEntries, maxDirEntries, maxPath, maxFound = 20_000, 2_000, 512, 8
 
 var (
-	// scratchDirs are the names of directories whose databases programs create again, such as the profiles of browsers.
-	scratchDirs = []string{
-		"tmp", "temp", "__pycache__", "node_modules", ".git", ".npm", ".pki", ".mozilla", "chromium", "google-chrome",
-	}
-	// systemDirs have the state of the system and of its package manager.
-	systemDirs = []string{"/dev", "/proc", "/sys", "/run", "/var/run", "/var/lib/rpm", "/var/lib/dnf", "/usr/lib/sysimage"}
-	// scratchName matches the files and directories of caches, and of tools that note their progress in SQLite.
-	scratchName = regexp.MustCompile(`(?i)(^|[^a-z])caches?([^a-z]|$)|^celerybeat-schedule|^\.coverage`)
-
 	// rewrittenFiles are written at each start of a server, also if the image has its other files.
 	rewrittenFiles = map[string]string{"postmaster.opts": "PostgreSQL", "WiredTiger.turtle": "MongoDB"}
 	// uploadDirs are the usual names of folders for the files of users.
@@ -52,6 +40,8 @@ type search struct {
 	entries int // read so far
 	found   []cluster.LayerDatabase
 	uploads []cluster.LayerDatabase
+	// postponed has the directories that are searched after all others.
+	postponed []string
 }
 
 // run searches the layer, the directories nearest to the top first.
@@ -61,11 +51,10 @@ func (s *search) run() (err error) {
 	}
 	defer unix.Close(s.root)
 
-	for queue := []string{"/"}; len(queue) > 0 && s.entries < maxEntries && len(s.found) < maxFound; queue = queue[1:] {
-		covers := func(d cluster.LayerDatabase) bool { return cluster.Within(queue[0], d.Path) }
-		if !slices.ContainsFunc(s.found, covers) {
-			queue = append(queue, s.searchDir(queue[0])...)
-		}
+	for s.postponed = []string{"/"}; len(s.postponed) > 0; {
+		queue := s.postponed
+		s.postponed = nil
+		s.searchTrees(queue)
 	}
 
 	// Without a database, a folder with such a name may as well have temporary files.
@@ -75,6 +64,24 @@ func (s *search) run() (err error) {
 
 	s.found = s.found[:min(len(s.found), maxFound)]
 	return nil
+}
+
+// searchTrees searches directories and what is below them, as far as the limits allow.
+func (s *search) searchTrees(queue []string) {
+	for ; len(queue) > 0 && s.entries < maxEntries && len(s.found) < maxFound; queue = queue[1:] {
+		covers := func(d cluster.LayerDatabase) bool { return cluster.Within(queue[0], d.Path) }
+		if slices.ContainsFunc(s.found, covers) {
+			continue
+		}
+
+		for _, dir := range s.searchDir(queue[0]) {
+			if crowdedName.MatchString(path.Base(dir)) {
+				s.postponed = append(s.postponed, dir)
+			} else {
+				queue = append(queue, dir)
+			}
+		}
+	}
 }
 
 // addUploads adds the folders of uploads to the result, unless one of its paths lies in such a folder or contains it.
@@ -106,14 +113,17 @@ func (s *search) searchDir(name string) (subdirs []string) {
 		file := path.Join(name, e.Name())
 		if kind, top := serverOf(file); kind != "" && s.written(dir, e.Name()) {
 			s.found = append(s.found, cluster.LayerDatabase{Kind: kind, Path: top})
-			return nil
+			if top != file {
+				return nil
+			}
+			continue
 		}
 
 		switch {
-		case len(file) > maxPath || scratchName.MatchString(e.Name()):
-		case e.IsDir() && !slices.Contains(scratchDirs, e.Name()) && !slices.Contains(systemDirs, file):
+		case len(file) > maxPath || s.isScratch(file):
+		case e.IsDir():
 			subdirs = append(subdirs, file)
-		case e.Type().IsRegular() && s.isSQLite(dir, e.Name()):
+		case e.Type().IsRegular() && s.isSQLite(dir, e.Name()) && !isDisposable(dir, e.Name()):
 			files = append(files, e.Name())
 		}
 	}
@@ -143,8 +153,6 @@ func serverOf(file string) (kind, top string) {
 
 	kind, inParent := volume.ServerOf(path.Base(top), name)
 	switch {
-	case name == "dump.rdb": // Redis writes it by default, also as a mere cache. Its other files have to be asked for.
-		return "", ""
 	case name == "appendonlydir": // it may lie beside the code
 		top = file
 	case inParent:
@@ -183,7 +191,7 @@ func (s *search) isSQLite(dir *os.File, name string) bool {
 	}
 
 	header := make([]byte, len(magic)+2)
-	if readStart(dir, name, header) != nil || string(header[:len(magic)]) != magic {
+	if _, err := volume.ReadStart(dir, name, header); err != nil || string(header[:len(magic)]) != magic {
 		return false
 	}
 
@@ -259,26 +267,4 @@ func lstat(dir *os.File, name string) (st unix.Stat_t, exists bool) {
 	kind := st.Mode & unix.S_IFMT
 
 	return st, err == nil && (kind == unix.S_IFREG || kind == unix.S_IFDIR)
-}
-
-// readStart fills buf from a regular file. It opens nothing else, since a container may have put a device there meanwhile.
-func readStart(dir *os.File, name string, buf []byte) error {
-	handle, err := openBeneath(int(dir.Fd()), name, unix.O_PATH)
-	if err != nil {
-		return err
-	}
-	defer handle.Close()
-
-	if info, err := handle.Stat(); err != nil || !info.Mode().IsRegular() {
-		return unix.EINVAL
-	}
-
-	file, err := pathrs.Reopen(handle, os.O_RDONLY|unix.O_NONBLOCK) // a lease of the container must not block the daemon
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-
-	_, err = io.ReadFull(file, buf)
-	return err
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-dev/skep/internal/node/engine"
+	"github.com/skep-dev/skep/internal/node/volume"
 )
 
 // sqlite returns a database with pages of 512 bytes.
@@ -72,10 +73,7 @@ func TestOnlyDatabasesThatATaskHasWrittenAreFound(t *testing.T) {
 		"only opened":               {files{"app/geo.db(old)": sqlite(9), "app/geo.db-wal": ""}, ""},
 		"without a table":           {files{"app/db.sqlite3": sqlite(1), "app/new.sqlite3": ""}, ""},
 		"another kind of file":      {files{"app/db.sqlite3": strings.Repeat("x", 1024)}, ""},
-		"temporary":                 {files{"tmp/db": sqlite(2), "var/tmp/db": sqlite(2), "app/tmp/db": sqlite(2), "run/db": sqlite(2)}, ""},
-		"caches":                    {files{"root/.cache/x/db": sqlite(2), "var/cache/db": sqlite(2), "app/http_cache.sqlite": sqlite(2)}, ""},
 		"no cache despite its name": {files{"app/geocaches.db": sqlite(2)}, "SQLite database /app/geocaches.db"},
-		"tools":                     {files{"app/celerybeat-schedule": sqlite(2), "root/.pki/nssdb/cert9.db": sqlite(2)}, ""},
 		"PostgreSQL":                {files{"pg/PG_VERSION": "17", "pg/base/1/PG_VERSION": "17"}, "PostgreSQL database in /pg"},
 		"PostgreSQL from the image": {files{"pg/postmaster.opts": "x", "pg/base/5/PG_VERSION": "17"}, "PostgreSQL database in /pg"},
 		"etcd":                      {files{"etcd/member/wal/0.wal": "x"}, "etcd database in /etcd"},
@@ -112,7 +110,7 @@ func TestASearchFollowsNoLinkAndOpensNoFIFO(t *testing.T) {
 	defer dir.Close()
 
 	for _, name := range []string{"dir/db", "file", "fifo"} {
-		if readStart(dir, name, make([]byte, 1)) == nil {
+		if _, err := volume.ReadStart(dir, name, make([]byte, 1)); err == nil {
 			t.Errorf("%s was read", name)
 		}
 	}
