@@ -20,7 +20,7 @@ var basic = []string{"errs", "ident", "limit/keylock", "disk/faultfs", "specs/te
 	"pki/unlockkey", "telemetry/counters", "api/filebatch", "api/compose",
 	"specs/labels", "specs/cronspec", "embedded", "specs/route", "testenv", "disk/socketfile", "sanitize", "limit/wakeup",
 	"limit/poll", "client/english", "client/exitcode", "specs/days", "specs/dbpassword", "specs/references", "specs/shellargs",
-	"statustext"}
+	"statustext", "limit/workfactor"}
 
 // aroundCluster lists the packages that come with cluster: a package that may import it may import these too.
 var aroundCluster = []string{"skepapi", "nodeapi", "api/advice"}
@@ -53,6 +53,7 @@ var packages = []importRule{
 	{"api/filebatch", nil, "it encodes what clients and builds send each other"},
 	{"specs/template", nil, "it expands templates with the values that it is given"},
 	{"limit/wakeup", nil, "it only makes timers"},
+	{"limit/workfactor", nil, "it only has numbers"},
 	{"limit/poll", nil, "it waits, whatever for"},
 	{"client/english", nil, "it only forms phrases"},
 	{"client/exitcode", nil, "it only names exit codes"},

@@ -7,12 +7,14 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/skep-dev/skep/internal/limit/workfactor"
 	"github.com/skep-dev/skep/internal/sim/machines"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
 func TestMain(m *testing.M) {
 	machines.PrepareSignals()
+	workfactor.LowerForTests()
 	m.Run()
 }
 

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/crypto/scrypt"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/limit/workfactor"
 	"github.com/skep-dev/skep/internal/specs/labels"
 )
 
@@ -55,7 +56,8 @@ func AssumeUnchanged(want *compose.Stack, have *State) {
 // SecretSum returns the checksum of a secret, which users can read who cannot read the secret. So it is expensive to
 // compute and depends on the swarm and the name, which makes guessing the content impractical.
 func SecretSum(data []byte, name, swarmID string) (string, error) {
-	const cost, blockSize, parallelism = 1 << 14, 8, 1 // scrypt's N, r and p; other values would change all stored sums
+	const blockSize, parallelism = 8, 1 // scrypt's r and p; other values would change all stored sums
+	cost := workfactor.Get().SecretSum
 
 	sum, err := scrypt.Key(data, []byte(swarmID+"/"+name), cost, blockSize, parallelism, sumBytes)
 	return hex.EncodeToString(sum), err

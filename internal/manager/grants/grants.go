@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/limit/workfactor"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/pki"
@@ -212,9 +213,6 @@ const (
 	maxPassword = 72 // bytes
 )
 
-// PasswordCost is bcrypt's cost of passwords: about a quarter of a second for each attempt.
-const PasswordCost = 12
-
 type passwordReq struct {
 	Ref  string
 	Hash []byte
@@ -236,7 +234,7 @@ func hashPassword(password string) ([]byte, error) {
 		return nil, err
 	}
 
-	return bcrypt.GenerateFromPassword([]byte(password), PasswordCost)
+	return bcrypt.GenerateFromPassword([]byte(password), workfactor.Get().Password)
 }
 
 // SetPassword sets the password of a grant for the dashboard, or removes it if it is empty. The grant's sessions end.

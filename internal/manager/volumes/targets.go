@@ -21,6 +21,7 @@ import (
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/ident"
+	"github.com/skep-dev/skep/internal/limit/workfactor"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/manager/volumes/backup"
@@ -297,7 +298,7 @@ func openTarget(ctx context.Context, runner *restic.Runner, t *cluster.BackupTar
 // deriveSecret returns BackupTarget.Secret for the id of the repository with the state. PBKDF2 makes it expensive to guess
 // the passphrase from the passwords that nodes get.
 func deriveSecret(passphrase, id string) []byte {
-	secret, err := pbkdf2.Key(sha256.New, passphrase, []byte(id), 600_000, 32)
+	secret, err := pbkdf2.Key(sha256.New, passphrase, []byte(id), workfactor.Get().TargetSecret, 32)
 	if err != nil {
 		panic(err) // only for an invalid length
 	}

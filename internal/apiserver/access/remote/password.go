@@ -13,6 +13,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/limit/workfactor"
 	"github.com/skep-dev/skep/internal/manager/grants"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -65,7 +66,7 @@ func (s *Server) byCode(w http.ResponseWriter, r *http.Request, signedProof, cod
 // has the same limit of attempts.
 func (s *Server) checkPassword(r *http.Request, v store.View, record *skepapi.Audited, name, password string) (*cluster.Grant, error) {
 	// Without a password to compare with, hash is a dummy of the same cost.
-	hash := fmt.Appendf(nil, "$2a$%d$%053d", grants.PasswordCost, 0)
+	hash := fmt.Appendf(nil, "$2a$%02d$%053d", workfactor.Get().Password, 0)
 	attempt := budget{work: passwordCheck, account: name}
 
 	g := store.Grants.Named(v, name)

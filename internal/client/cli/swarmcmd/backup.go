@@ -16,6 +16,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/rawapi"
 	"github.com/skep-dev/skep/internal/client/cli/secretinput"
+	"github.com/skep-dev/skep/internal/limit/workfactor"
 )
 
 // backupCommand returns `skep swarm backup`.
@@ -117,5 +118,10 @@ func sealFor(docker command.Cli, recipients []string, file string) ([]age.Recipi
 	}
 	secretinput.WarnIfAmbiguous(docker.Err(), word)
 	key, err := age.NewScryptRecipient(word)
-	return []age.Recipient{key}, err
+	if err != nil {
+		return nil, err
+	}
+
+	key.SetWorkFactor(workfactor.Get().SwarmBackup)
+	return []age.Recipient{key}, nil
 }

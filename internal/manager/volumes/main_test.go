@@ -1,0 +1,12 @@
+package volumes
+
+import (
+	"testing"
+
+	"github.com/skep-dev/skep/internal/limit/workfactor"
+)
+
+func TestMain(m *testing.M) {
+	workfactor.LowerForTests()
+	m.Run()
+}
