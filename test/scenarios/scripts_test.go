@@ -38,7 +38,6 @@ func TestAScriptOpensASiteOnlyWithTheCodesOfItsRisks(t *testing.T) {
 		f.Refused(125, "no risk has the code", "m1", open+" --accept login")
 		f.Refused(1, "add "+both, "m1", "stack rollback shop")
 		f.Do("m1", deployGuarded(f, "staging", "sleep 1d", ""))
-		f.Do("m1", "stack set staging --http-host staging.test")
 		f.Refused(1, "add "+both, "m1", "stack promote staging shop")
 		f.Says("skep.http.login:staff", "m1", labelsOfShop)
 
