@@ -180,7 +180,7 @@ func (p *Plan) services(have *State) (after []swarm.ServiceSpec) {
 			want = p.keepData(want, have)
 		}
 		if p.Cause == cluster.ByAutoRollback && live != nil && p.covers(want.Spec.Name) {
-			want = p.keepProtection(want, live)
+			want = keepProtection(p, want, live)
 		}
 
 		s := Step{Verb: skepapi.Create, Kind: skepapi.KindService, Name: want.Spec.Name, Service: want, Warning: warning}

@@ -52,7 +52,7 @@ func (p *Plan) Risks() []cluster.Risk {
 			}
 		}
 	}
-	if !p.hasRefusedLabel() { // what such a label seems to remove would stay
+	if !hasRefusedLabel(p) { // what such a label seems to remove would stay
 		f.checkBackups(have, after)
 		f.checkSites(have)
 	}
@@ -172,7 +172,7 @@ func volumePaths(spec *swarm.ServiceSpec) (all []string) {
 }
 
 // hasRefusedLabel reports whether the plan gives a service a label that the swarm does not accept.
-func (p *Plan) hasRefusedLabel() bool {
+func hasRefusedLabel(p *Plan) bool {
 	return slices.ContainsFunc(p.Steps, func(s Step) bool {
 		if !s.WritesService() {
 			return false

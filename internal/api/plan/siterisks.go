@@ -156,7 +156,7 @@ func hostsOf(s *route.Service) (all []string) {
 
 // keepProtection returns the service of an automatic rollback with the login and the allow list that it had before the
 // failed revision, if the older files lack them. They were added by hand, and nobody can be asked.
-func (p *Plan) keepProtection(want *compose.Service, live *swarm.Service) *compose.Service {
+func keepProtection(p *Plan, want *compose.Service, live *swarm.Service) *compose.Service {
 	for _, label := range []string{labels.HTTPLogin, labels.HTTPSources} {
 		value := live.Spec.Labels[label]
 		hadIt := value != "" && (live.PreviousSpec == nil || live.PreviousSpec.Labels[label] != "")

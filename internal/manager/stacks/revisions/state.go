@@ -18,6 +18,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/volumes"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
+	"github.com/skep-dev/skep/internal/specs/route"
 )
 
 // contentCache has the parsed contents of revisions by the versions of their configs, which only a migration changes.
@@ -81,7 +82,10 @@ func (a *API) StateOf(l *Ledger, rights *cluster.ClientRights) *plan.State {
 		Record: l.Stack, Obstacle: a.Records.HostNameObstacle(v, l.Stack, rights), History: l.History, Now: l.Now,
 		Tasks: map[string][]swarm.Task{}, FailedJobs: map[string]bool{}, Ended: map[string]bool{},
 	}
-	s.LiveID, s.RoutesAfter = l.History.Live().ConfigID, v.RoutesAfter
+	s.LiveID = l.History.Live().ConfigID
+	s.RoutesAfter = func(writes map[string]*swarm.ServiceSpec) map[string]*route.Service {
+		return store.RoutesAfter(v, writes)
+	}
 
 	for _, stored := range store.OwnServices(v, stack, rights) {
 		addService(s, v, stored)

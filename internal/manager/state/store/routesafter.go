@@ -13,7 +13,7 @@ import (
 
 // RoutesAfter returns what the gateway would do after some writes, by the names of services. writes has the new specs
 // by name, and nil for a service that is removed.
-func (v View) RoutesAfter(writes map[string]*swarm.ServiceSpec) map[string]*route.Service {
+func RoutesAfter(v View, writes map[string]*swarm.ServiceSpec) map[string]*route.Service {
 	all := map[string]*cluster.Service{}
 	for _, s := range v.Services() {
 		all[s.Spec.Name] = s
