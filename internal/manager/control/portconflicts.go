@@ -89,6 +89,9 @@ func (t takenPorts) taskErr(v store.View, task *cluster.Task) string {
 	if _, output, found := strings.Cut(task.Status.Message, statustext.LastCheck); found {
 		return task.Status.Err + statustext.LastCheck + output
 	}
+	if statustext.IsKilled(task.Status.Message) && hasRevisions(v, v.Service(task.ServiceID)) {
+		return task.Status.Message // other tasks have no error then, as in Docker
+	}
 	if len(t) == 0 || task.Status.Err != "" || task.Desired != cluster.StateRunning || task.Status.State != cluster.StateRunning {
 		return task.Status.Err
 	}
@@ -96,4 +99,14 @@ func (t takenPorts) taskErr(v store.View, task *cluster.Task) string {
 		return strings.Join(t.warnings(s.Ports), "; ")
 	}
 	return ""
+}
+
+// hasRevisions reports whether a service is of a stack that 'skep stack' has deployed. s may be nil.
+func hasRevisions(v store.View, s *cluster.Service) bool {
+	if s == nil {
+		return false
+	}
+
+	stack := v.StackOf(s)
+	return stack != nil && stack.Revision > 0
 }

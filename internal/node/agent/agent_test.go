@@ -194,7 +194,8 @@ func TestShutdownKeepsTheContainer(t *testing.T) {
 		n.after(29 * time.Second)
 		n.is("t1", cluster.StateRunning, true, "")
 		n.after(time.Second)
-		if st := n.is("t1", cluster.StateShutdown, false, ""); st.ExitCode != 137 || st.Message != "shutdown" {
+		st := n.is("t1", cluster.StateShutdown, false, "")
+		if st.ExitCode != 137 || !strings.HasPrefix(st.Message, "killed after 30s") {
 			t.Errorf("%+v", st)
 		}
 		if c, _, ok := n.rt.Container("web.1.t1"); !ok || c.State != container.StateExited {

@@ -523,12 +523,17 @@ func (r *stepRun) stop(ctx context.Context) outcome {
 		r.a.drainAcceptQueue(ctx, r.task, c.PID)
 		defer r.killIfLingering(ctx, c)()
 	}
+
+	began := time.Now()
 	c, err := r.halt(ctx)
 	if err != nil && !errdefs.IsNotFound(err) {
 		return outcome{err: err}
 	}
+	killed := killMessage(r.task, c, time.Since(began))
+
 	return outcome{status: func(st cluster.Status) cluster.Status {
 		st = shutdown(st)
+		st.Message = cmp.Or(killed, st.Message)
 		if c.State == container.StateExited {
 			if st.ExitCode = c.ExitCode; c.Err != "" {
 				st.Err = lostMessage(c)

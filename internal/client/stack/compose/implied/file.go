@@ -16,6 +16,9 @@ import (
 // defaultPort is where both the images of web servers and programs that read PORT listen.
 const defaultPort = 80
 
+// procfileGrace is how long a line of a Procfile has to stop. Such programs are written for Heroku, which gives that.
+const procfileGrace = "30s"
+
 // fields is a mapping of YAML.
 type fields = map[string]any
 
@@ -76,6 +79,9 @@ func (r *reader) service(p process) fields {
 	}
 	if p.name != release {
 		s["restart"] = "unless-stopped"
+		if p.command != "" {
+			s["stop_grace_period"] = procfileGrace
+		}
 		if r.has(release) {
 			after[release] = fields{"condition": "service_completed_successfully"}
 		}
