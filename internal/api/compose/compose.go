@@ -46,6 +46,8 @@ type Stack struct {
 	// Untraced means that the stack is from a release up to 1.3, and has parts of files that were not kept. These may
 	// have used any variable.
 	Untraced bool `json:",omitempty"`
+	// RecordsEnvFiles means that its services have EnvFiles and FileVariables, which releases up to 1.4 did not store.
+	RecordsEnvFiles bool `json:",omitempty"`
 
 	// The other fields are not stored in revisions. Package translate reads the first four.
 	Paths      []Path `json:"-"` // each after those that contain it
@@ -135,6 +137,9 @@ type Service struct {
 	// AllVariables means that it gets all variables of the stack, through env_file, except those in OwnVariables.
 	AllVariables bool     `json:",omitempty"`
 	OwnVariables []string `json:",omitempty"`
+	// EnvFiles are its env files other than .env. If it has any, FileVariables names all that it has from env files.
+	EnvFiles      []string `json:",omitempty"`
+	FileVariables []string `json:",omitempty"`
 	// Templates has the texts of Spec that have the values of variables, with references in their place.
 	Templates map[references.Place]string `json:"-"`
 

@@ -30,7 +30,7 @@ func WithReferences(want *compose.Stack) *compose.Stack {
 	for _, s := range want.Services {
 		texts := references.Texts(s.Spec)
 		for at, template := range s.Templates {
-			if texts[at] != fill(at, template, want.Variables) {
+			if texts[at] != fill(s.Spec, at, template, want.Variables) {
 				for _, r := range references.In(template) {
 					out.Fixed[r.Name] = FixedSum(want, r.Name)
 				}
@@ -67,7 +67,7 @@ func withReferences(s compose.Service, stack *compose.Stack) swarm.ServiceSpec {
 
 	spec := references.Rewrite(s.Spec, func(at references.Place, text string) string {
 		template, found := s.Templates[at]
-		if !found || text != fill(at, template, stack.Variables) {
+		if !found || text != fill(s.Spec, at, template, stack.Variables) {
 			template = text
 		}
 		if mask := maskOf(template, stack); mask != text && references.NeedsMask(at) && !isOwnLabel(at) {
@@ -124,15 +124,24 @@ func Inherits(s *compose.Service, name string) bool {
 }
 
 // fill returns the text of a place in a spec.
-func fill(at references.Place, text string, values map[string]string) string {
+func fill(spec swarm.ServiceSpec, at references.Place, text string, values map[string]string) string {
 	if !references.Has(text) {
 		return text
 	}
-	if text = references.Fill(text, values); at.Field == references.Environment {
-		return template.Escape(text)
+
+	filled := references.Fill(text, values)
+	if !template.Expands(spec.TaskTemplate.ContainerSpec, at) {
+		return filled
 	}
 
-	return text
+	var stored []string
+	for _, r := range references.In(text) {
+		if values[r.Name] != r.Default { // a default is from the files
+			stored = append(stored, values[r.Name])
+		}
+	}
+
+	return template.Escape(filled, stored...)
 }
 
 // Bind returns a stored stack with values in place of its references. A secret whose value has changed gets the name of
@@ -158,7 +167,9 @@ func Bind(stack *compose.Stack, values cluster.BoundValues, have *State) *compos
 	all := values.AllVariables()
 	for i := range out.Services {
 		s := &out.Services[i]
-		s.Spec = references.Rewrite(s.Spec, func(at references.Place, text string) string { return fill(at, text, all) })
+		s.Spec = references.Rewrite(s.Spec, func(at references.Place, text string) string {
+			return fill(s.Spec, at, text, all)
+		})
 
 		c := s.Spec.TaskTemplate.ContainerSpec
 		c.Secrets = withSecretNames(c.Secrets, renamed)
@@ -180,7 +191,7 @@ func withInherited(s *compose.Service, variables map[string]string) []string {
 
 	for name, value := range variables {
 		if Inherits(s, name) {
-			env = append(env, name+"="+template.Escape(value))
+			env = append(env, name+"="+template.Escape(value, value))
 		}
 	}
 	slices.Sort(env) // as from the files, since another order would replace the tasks

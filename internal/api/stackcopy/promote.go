@@ -46,7 +46,7 @@ type Promotion struct {
 // Apply fits stack, a renamed clone of the stack of From, to To. It returns warnings, or why To cannot run it.
 func (p *Promotion) Apply(stack *compose.Stack) (warnings []string, _ error) {
 	p.stack = stack
-	if err := cmp.Or(p.checkFiles(), p.checkFixed()); err != nil {
+	if err := cmp.Or(p.checkFiles(), p.checkFixed(), p.checkEnvFiles()); err != nil {
 		return nil, err
 	}
 	if err := p.replaceUnstored(); err != nil {

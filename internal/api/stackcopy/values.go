@@ -15,7 +15,7 @@ import (
 )
 
 // A promotion must not take a value of one stack to the other. A revision has references to most, but it also has those
-// that came from the shell or from .env, and those that shaped its files.
+// that came from the shell or from env files, and those that shaped its files.
 
 // checkFixed returns an error if the two stacks differ in a variable that only a deploy of the files can change. One that
 // names nothing but images may differ.
@@ -143,8 +143,13 @@ func (p *Promotion) replaceUnstored() error {
 
 	for i := range p.stack.Services {
 		s := &p.stack.Services[i]
-		s.Spec = references.Rewrite(s.Spec, func(_ references.Place, text string) string { return references.Replace(text, replace) })
-		p.replaceEnvFile(s)
+		p.replaceEnvFiles(s)
+		s.Spec = references.Rewrite(s.Spec, func(at references.Place, text string) string {
+			if at.Field == references.Environment && isFromFile(s, at.Key) { // it is that of To
+				return text
+			}
+			return references.Replace(text, replace)
+		})
 	}
 
 	if len(missing) == 0 {
@@ -153,46 +158,6 @@ func (p *Promotion) replaceUnstored() error {
 
 	return errs.Conflictf("nothing was changed, because %s lacks variables that the revision of %s needs: %s. Store them with "+
 		"'skep stack set %[1]s NAME=VALUE'", p.To.Name, p.From.Name, strings.Join(slices.Sorted(maps.Keys(missing)), ", "))
-}
-
-// replaceEnvFile gives a service that gets all of .env the lines that To was deployed with.
-func (p *Promotion) replaceEnvFile(s *compose.Service) {
-	if !s.AllVariables {
-		return
-	}
-
-	ofFile := func(s *compose.Service) func(string) bool {
-		return func(entry string) bool {
-			name, _, _ := strings.Cut(entry, "=")
-			return revision.Inherits(s, name) && !references.Has(entry)
-		}
-	}
-
-	// A new service gets the lines that another one has.
-	services := p.To.stack().Services
-	at := slices.IndexFunc(services, func(x compose.Service) bool { return x.AllVariables && x.Name == s.Name })
-	if at < 0 {
-		at = slices.IndexFunc(services, func(x compose.Service) bool { return x.AllVariables })
-	}
-
-	c := s.Spec.TaskTemplate.ContainerSpec
-	var lines []string
-	if at >= 0 {
-		lines = slices.DeleteFunc(slices.Clone(services[at].Spec.TaskTemplate.ContainerSpec.Env), func(entry string) bool {
-			return !ofFile(&services[at])(entry) || !ofFile(s)(entry)
-		})
-	}
-
-	for _, entry := range c.Env {
-		name, _, _ := strings.Cut(entry, "=")
-		_, isStored := p.To.Values.Variables[name]
-		if ofFile(s)(entry) && !isStored && !slices.ContainsFunc(lines, func(line string) bool { return strings.HasPrefix(line, name+"=") }) {
-			p.warn("the variable %s is in the .env of %s, and %s does not get it", name, p.From.Name, p.To.Name)
-		}
-	}
-
-	c.Env = append(slices.DeleteFunc(c.Env, ofFile(s)), lines...)
-	slices.Sort(c.Env)
 }
 
 // warnOfUninherited names the stored variables that the services of From get without naming them, and that To lacks.

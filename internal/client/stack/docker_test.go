@@ -174,6 +174,7 @@ func readsItsOwnConfig(t *testing.T, p *reader.Project, want *compose.Stack) {
 		for _, c := range specdiff.Changes(specdiff.Fields(want.Services[i].Spec, nil), specdiff.Fields(s.Spec, nil)) {
 			t.Errorf("%s: %s: %s in the files, %s in what config prints", s.Name, c.Field, c.From, c.To)
 		}
+		want.Services[i].EnvFiles, want.Services[i].FileVariables = nil, nil // the output has their content
 	}
 	x, _ := json.Marshal(want)
 	y, _ := json.Marshal(got)

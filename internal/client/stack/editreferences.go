@@ -106,6 +106,7 @@ func (t variableTexts) inFile(stored map[string]string) variableTexts {
 }
 
 // noteOwnVariables records which entries of its environment a service that gets all variables sets by itself after an edit.
+// An entry from another env file stays a value of its stack, since a promotion must not take it along.
 func noteOwnVariables(s *compose.Service, before swarm.ServiceSpec) {
 	if !s.AllVariables {
 		return

@@ -28,17 +28,18 @@ func TestNoWordInItsPathHidesADatabase(t *testing.T) {
 		written files
 		want    string
 	}{
-		"AdonisJS":           {"/app", files{"app/tmp/db.sqlite3": users}, "/app/tmp"},
-		"a folder temp":      {"/app", files{"srv/temp/db": users}, "/srv/temp"},
-		"a folder cache":     {"/app", files{"app/.cache/db": users}, "/app/.cache"},
-		"a file cache":       {"/app", files{"app/geo-cache.db": users}, "/app/geo-cache.db"},
-		"a browser's name":   {"/app", files{"app/chromium/db": users}, "/app/chromium"},
-		"a tool's name":      {"/app", files{"app/celerybeat-schedule": users}, "/app/celerybeat-schedule"},
-		"a project in /tmp":  {"/tmp/app", files{"tmp/app/db": users, "tmp/other/db": users}, "/tmp/app/db"},
-		"beside Redis's log": {"/app", files{"app/appendonlydir/1": "x", "app/db": users}, "/app/appendonlydir /app/db"},
-		"caches come last":   {"/app", files{"app/cache/db": users, "app/z/z/db": users}, "/app/z/z /app/cache"},
+		"AdonisJS":         {"/app", files{"app/tmp/db.sqlite3": users}, "/app/tmp"},
+		"a folder temp":    {"/app", files{"srv/temp/db": users}, "/srv/temp"},
+		"a folder cache":   {"/app", files{"app/.cache/db": users}, "/app/.cache"},
+		"a file cache":     {"/app", files{"app/geo-cache.db": users}, "/app/geo-cache.db"},
+		"a browser's name": {"/app", files{"app/chromium/db": users}, "/app/chromium"},
+		"a tool's name":    {"/app", files{"app/celerybeat-schedule": users}, "/app/celerybeat-schedule"},
+		"project in /tmp":  {"/tmp/app", files{"tmp/app/db": users, "tmp/other/db": users}, "/tmp/app/db"},
+		"beside Redis":     {"/app", files{"app/appendonlydir/1": "x", "app/db": users}, "/app/appendonlydir /app/db"},
+		"caches come last": {"/app", files{"app/cache/db": users, "app/z/z/db": users}, "/app/z/z /app/cache"},
 
-		"the system's":    {"/", files{"tmp/db": users, "var/tmp/db": users, "var/cache/a/db": users, "run/db": users}, ""},
+		"the system's":    {"/", files{"tmp/db": users, "var/tmp/db": users, "run/db": users}, ""},
+		"its cache":       {"/", files{"var/cache/a/db": users}, ""},
 		"a user's":        {"/home/a", files{"root/.pki/nssdb/cert9.db": users, "home/a/.cache/x/db": users}, ""},
 		"packages":        {"/app", files{"app/node_modules/x/db": users}, ""},
 		"a known cache":   {"/app", files{"app/db": diskCache, "app/db-wal": "CREATE TABLE Cache (id)"}, ""},

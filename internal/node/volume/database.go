@@ -194,8 +194,8 @@ func postgresVersion(dataPath string) (version int) {
 	return version
 }
 
-// searchDir returns the server whose files a directory below root has and, unless that ends the search, its subdirectories.
-// A container may change them meanwhile, so the kernel refuses every link and mount on the way.
+// searchDir returns the server whose files a directory below root has and, unless that ends the search, its
+// subdirectories. A container may change them meanwhile, so the kernel refuses every link and mount on the way.
 func searchDir(root int, name string) (found database, subdirs []string) {
 	fd, err := unix.Openat2(root, name, &unix.OpenHow{
 		Flags:   unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC,

@@ -13,7 +13,8 @@ func createFiles(t *testing.T, dir string, names ...string) {
 	t.Helper()
 	for _, name := range names {
 		name = filepath.Join(dir, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, []byte("REDIS"), 0o600)); err != nil {
+		err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, []byte("REDIS"), 0o600))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

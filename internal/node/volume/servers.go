@@ -37,7 +37,7 @@ func ReadStart(dir *os.File, name string, buf []byte) (int, error) {
 		return 0, unix.EINVAL
 	}
 
-	file, err := pathrs.Reopen(handle, os.O_RDONLY|unix.O_NONBLOCK) // a lease of the container must not block the daemon
+	file, err := pathrs.Reopen(handle, os.O_RDONLY|unix.O_NONBLOCK) // a container's lease must not block the daemon
 	if err != nil {
 		return 0, err
 	}

@@ -207,7 +207,7 @@ func (p *passes) updateFrozen(ctx context.Context, names []string, id string, li
 	}
 	defer p.freezing.Unlock()
 
-	// A pass that outlasts the freeze goes on, so that the copies need not be made anew and the leader learns its length.
+	// A pass that outlasts the freeze goes on, so that the copies stay usable and the leader learns its length.
 	update := func(context.Context) (err error) {
 		began := time.Now()
 		stats, err = p.update(ctx, names, still.Frozen)

@@ -190,6 +190,7 @@ configs: {c: {content: "x $$ y"}}
 	if err != nil {
 		t.Fatalf("%v in\n%s", err, out)
 	}
+	s.Services[0].EnvFiles, s.Services[0].FileVariables = nil, nil // the result has their content
 	x, _ := json.MarshalIndent(s, "", " ")
 	y, _ := json.MarshalIndent(again, "", " ")
 	equal(t, string(out), string(y), string(x))

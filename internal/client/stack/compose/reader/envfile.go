@@ -5,14 +5,18 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/compose-spec/compose-go/v2/dotenv"
+	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/docker/cli/pkg/kvfile"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/skep-dev/skep/internal/api/compose"
 )
 
 // utf8Text returns a text in UTF-8, without a byte order mark. Windows PowerShell writes files in UTF-16.
@@ -84,4 +88,52 @@ func readVariables(known map[string]string, files []string) (map[string]string, 
 	}
 
 	return vars, nil
+}
+
+// envFileUse says where a service has its variables from.
+type envFileUse struct {
+	files []string // see compose.Service.EnvFiles
+	own   []string // the names in its field environment
+}
+
+// envFileUses returns the services of a project that name other env files than .env, before their content is added.
+func envFileUses(project *types.Project) map[string]envFileUse {
+	all := map[string]envFileUse{}
+
+	for name, s := range project.Services {
+		var use envFileUse
+		for _, f := range s.EnvFiles {
+			file, err := filepath.Rel(project.WorkingDir, f.Path)
+			if err != nil {
+				file = filepath.Base(f.Path)
+			}
+			if file != dotenv.DotEnv && f.Path != dotenv.DotEnv {
+				use.files = append(use.files, strings.TrimSuffix(filepath.ToSlash(file), ageSuffix))
+			}
+		}
+
+		if len(use.files) > 0 {
+			use.own = slices.Collect(maps.Keys(s.Environment))
+			all[name] = use
+		}
+	}
+
+	return all
+}
+
+// addEnvFiles records what a service has from env files.
+func addEnvFiles(s *compose.Service, p *Project) {
+	use, found := p.envFileUses[s.Name]
+	if !found {
+		return
+	}
+
+	s.EnvFiles = use.files
+	for _, name := range slices.Sorted(maps.Keys(p.project.Services[s.Name].Environment)) {
+		_, isStored := p.variables[name]
+		isInherited := isStored && s.AllVariables // a revision does not have it
+		if !isInherited && !slices.Contains(use.own, name) {
+			s.FileVariables = append(s.FileVariables, name)
+		}
+	}
 }

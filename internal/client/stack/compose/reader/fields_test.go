@@ -207,6 +207,7 @@ configs: {c: {content: "$$B"}}`, "e.env": "HASH='$apr1$x'\n"}
 		if err != nil {
 			t.Fatalf("%v in\n%s", err, text)
 		}
+		want.Services[0].EnvFiles, want.Services[0].FileVariables = nil, nil // the result has their content
 		x, _ := json.Marshal(want)
 		y, _ := json.Marshal(got)
 		equal(t, string(text), string(y), string(x))

@@ -67,6 +67,8 @@ type Project struct {
 	fixed     []string                               // see compose.Stack.Fixed
 
 	composeFiles, envFiles []string // the paths of those that were read
+	// envFileUses has the services that name other env files than .env.
+	envFileUses map[string]envFileUse
 
 	used     map[string]bool   // the variables to which any file refers
 	referred map[string]string // where env files refer to variables, by the variables' names

@@ -213,7 +213,7 @@ func shapingVariables(texts []compose.Text) map[string]bool {
 
 // addReferences gives a stack what revision.WithReferences needs.
 func addReferences(stack *compose.Stack, p *Project) {
-	stack.Unbound = p.fixed
+	stack.Unbound, stack.RecordsEnvFiles = p.fixed, true
 	stack.Variables, stack.Stored = map[string]string{}, slices.Sorted(maps.Keys(p.variables))
 	for name, used := range p.used {
 		if used {
@@ -225,6 +225,8 @@ func addReferences(stack *compose.Stack, p *Project) {
 		s := &stack.Services[i]
 		s.Templates = p.templates[s.Name]
 		s.OwnVariables, s.AllVariables = p.stored.ownVariables[s.Name]
+		addEnvFiles(s, p)
+		escapeTemplates(s, p)
 	}
 }
 

@@ -19,7 +19,6 @@ import (
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/specs/labels"
-	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // These values of network_mode are also the names of networks that every node has.
@@ -356,7 +355,7 @@ func dns(s types.ServiceConfig) (*swarm.DNSConfig, error) {
 func environment(vars types.MappingWithEquals) (out []string) {
 	for name, value := range vars {
 		if value != nil {
-			name += "=" + template.Escape(*value)
+			name += "=" + *value
 		}
 		out = append(out, name)
 	}

@@ -93,6 +93,7 @@ func ReadEnv(file string) (map[string]string, error) {
 // resolve adds the content of the services' env files and label files.
 func (p *Project) resolve(project *types.Project) (*types.Project, error) {
 	base := sizesOf(project.Environment)
+	p.envFileUses = envFileUses(project)
 	for _, name := range slices.Sorted(maps.Keys(project.Services)) {
 		s, sizes := project.Services[name], maps.Clone(base)
 		s.PreStart = nil // a swarm ignores pre_start hooks, and compose-go would read their files

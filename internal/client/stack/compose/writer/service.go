@@ -11,11 +11,14 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-dev/skep/internal/api/compose"
+	"github.com/skep-dev/skep/internal/specs/references"
+	"github.com/skep-dev/skep/internal/specs/template"
 )
 
 // service returns the fields of a service, and declares the objects that it uses.
 func (w *writer) service(key string, spec swarm.ServiceSpec) mapping {
 	spec = w.withStandIns(key, spec)
+	spec.TaskTemplate.ContainerSpec = template.Rewrite(spec.TaskTemplate.ContainerSpec, forFile)
 	t, c := spec.TaskTemplate, spec.TaskTemplate.ContainerSpec
 	dns, health := cmp.Or(c.DNSConfig, &swarm.DNSConfig{}), cmp.Or(c.Healthcheck, &container.HealthConfig{})
 	logging, security := cmp.Or(t.LogDriver, &swarm.Driver{}), securityOptions(c.Privileges)
@@ -60,6 +63,8 @@ func (w *writer) service(key string, spec swarm.ServiceSpec) mapping {
 		field{"deploy", deploy(spec)}, field{compose.Extension, extension},
 	)
 }
+
+func forFile(_ references.Place, text string) string { return template.ForFile(text) }
 
 func (w *writer) environment(service string, env []string) any {
 	all := map[string]any{}
