@@ -71,7 +71,8 @@ func TestASecondFreezeFollowsOneThatWasTooShortForLargeOpenFiles(t *testing.T) {
 		})
 
 		_, err := s.passes.take(t.Context(), []string{name}, datacall.Request{Pause: time.Minute})
-		if isTaken := s.stills.Snapshot([]string{name}).ID != ""; isTaken != (name == "large") || isTaken != (err == nil) {
+		isTaken := s.stills.Snapshot([]string{name}).ID != ""
+		if isTaken != (name == "large") || isTaken != (err == nil) {
 			t.Errorf("%s: after %d freezes, the snapshot is taken: %v, %v", name, disk.freezes, isTaken, err)
 		}
 	}
