@@ -43,8 +43,9 @@ func startsEarly(p *Plan, s Step) bool {
 		return other.Verb == skepapi.Remove && other.MakesRoomFor(s)
 	})
 	independent := len(s.Service.After) == 0 && !hasPredecessor
+	needsMigration := route.Meant(s.Service.Spec.Labels) || sharesMigratingCode(p, s)
 
-	return independent && !p.migratesIn(s) && !route.Meant(s.Service.Spec.Labels) && !sharesMigratingCode(p, s)
+	return independent && !p.migratesIn(s) && !needsMigration
 }
 
 // sharesMigratingCode reports whether the service of a step has the image of one that migrates, and so may need that.

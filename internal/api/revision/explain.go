@@ -90,7 +90,9 @@ func promotions(r *cluster.Revision) []string {
 func Replacement(h cluster.History, r *cluster.Revision) string {
 	chosen := h.Find(func(x *cluster.Revision) bool {
 		changesCode := x.Cause != cluster.ByRestart && x.Cause != cluster.ByValues && x.Cause != cluster.ByAutoRollback
-		return x.Number < r.Number && x.Applied && changesCode && x.RolledBackBy == 0
+		stayed := x.Applied && x.RolledBackBy == 0
+
+		return x.Number < r.Number && changesCode && stayed
 	})
 
 	pushed := r.Cause == cluster.ByCommit && r.Who == ""

@@ -106,7 +106,8 @@ func sealWarnings(v store.View, stack string, seal *cluster.Seal) (all []string)
 	}
 	for _, id := range seal.DoorNetworks() {
 		n := v.Network(id)
-		if n != nil && slices.ContainsFunc(store.ServicesOf(v, stack), func(s *cluster.Service) bool { return store.Joins(s.Spec, n) }) {
+		joins := func(s *cluster.Service) bool { return store.Joins(s.Spec, n) }
+		if n != nil && slices.ContainsFunc(store.ServicesOf(v, stack), joins) {
 			all = append(all, fmt.Sprintf("an allowed connection replaces the network %s in the services of the stack. Remove that network from its Compose "+
 				"file before the next deploy", n.Spec.Name))
 		}

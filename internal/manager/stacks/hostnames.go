@@ -112,7 +112,8 @@ type hostNameEdit struct {
 }
 
 func (a *API) newHostNameEdit(v store.View, record *cluster.Stack, rights *cluster.ClientRights) *hostNameEdit {
-	e := &hostNameEdit{record: record, obstacle: hostNameObstacle(v, record, rights), services: store.OwnServices(v, record.Name, rights)}
+	e := &hostNameEdit{record: record, obstacle: hostNameObstacle(v, record, rights)}
+	e.services = store.OwnServices(v, record.Name, rights)
 	e.sites = e.sitesOf(func(s *cluster.Service) *swarm.ServiceSpec { return s.Spec })
 
 	var deployed []*swarm.ServiceSpec

@@ -221,7 +221,9 @@ func (d *keeper) volumeIsTaken(name string) bool {
 		}
 	}
 
-	return d.View.LocalVolume(name) != nil || slices.ContainsFunc(d.keeps, func(k keeping) bool { return k.path.Volume == name })
+	return d.View.LocalVolume(name) != nil || slices.ContainsFunc(d.keeps, func(k keeping) bool {
+		return k.path.Volume == name
+	})
 }
 
 // withKept returns the kept paths of a stack with a new one, which replaces one of its service at the same path.
@@ -251,7 +253,9 @@ func (d *keeper) storeKept(l *revisions.Ledger) error {
 		}
 
 		l.Stack.Settings.Kept = withKept(l.Stack.Settings.Kept, k.path)
-		l.Write(store.PutVolume(&cluster.LocalVolume{Name: k.path.Volume, Home: k.source.Node.ID, Service: k.path.Service, Kept: true, Awaited: true}))
+		l.Write(store.PutVolume(&cluster.LocalVolume{
+			Name: k.path.Volume, Home: k.source.Node.ID, Service: k.path.Service, Kept: true, Awaited: true,
+		}))
 	}
 
 	l.Write(store.EditLayerDatabases(l.View, func(x *cluster.LayerDatabase) {

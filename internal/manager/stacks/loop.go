@@ -68,7 +68,8 @@ func planRecords(now time.Time, v store.View) (todo reconcile.Todo, again time.T
 func forgetRemoved(l *revisions.Ledger) []store.Change {
 	ranContent := func(r *cluster.Revision) bool { return r.ConfigID != "" }
 	removed := slices.ContainsFunc(l.History, ranContent)
-	if !removed && len(store.ServicesOf(l.View, l.Stack.Name)) > 0 && len(l.History) > 0 { // Docker's commands have deployed it
+	deployedByDocker := !removed && len(store.ServicesOf(l.View, l.Stack.Name)) > 0 && len(l.History) > 0
+	if deployedByDocker {
 		return nil
 	}
 
@@ -83,8 +84,11 @@ func forgetRemoved(l *revisions.Ledger) []store.Change {
 	}
 
 	changes := l.Changes()
-	hasDatabase := slices.ContainsFunc(store.LayerDatabases(l.View), func(d store.DatabaseOn) bool { return d.Stack == l.Stack.Name })
-	hasData := hasDatabase || (l.Stack.IsRemoved() || l.Stack.IsClosed()) && store.Occupied(l.View, l.Stack.Name)
+	hasDatabase := slices.ContainsFunc(store.LayerDatabases(l.View), func(d store.DatabaseOn) bool {
+		return d.Stack == l.Stack.Name
+	})
+	hasVolumes := (l.Stack.IsRemoved() || l.Stack.IsClosed()) && store.Occupied(l.View, l.Stack.Name)
+	hasData := hasDatabase || hasVolumes
 	hasPurge := l.Stack.Purge.Active() || l.Stack.Purge != nil && store.HasObjects(l.View, l.Stack.Name)
 	if len(l.History) > 0 || l.Stack.Configured() || hasData || hasPurge {
 		return changes

@@ -163,7 +163,8 @@ func (l removal) advancePurge() {
 
 	failure := ""
 	switch b := store.Backups.Get(l.View, s.Purge.Backup); {
-	case l.View.Cluster().RestoredAt.After(s.Purge.Since): // that backup has the request, and may have been restored to undo it
+	case l.View.Cluster().RestoredAt.After(s.Purge.Since):
+		// That backup has the request, and may have been restored to undo it.
 		failure = "the swarm was restored from a backup"
 	case s.Purge.Backup == "", b != nil && b.Stored(): // the state is also stored if an image cannot be
 	case b == nil:

@@ -33,7 +33,8 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 		return inventory, nil
 	}
 	if !c.Body.Volumes {
-		inventory.Warnings = slices.Concat(inventory.Warnings, databaseWarnings(a.calls.Store.View(), c.Stack), unsearched)
+		found := databaseWarnings(a.calls.Store.View(), c.Stack)
+		inventory.Warnings = slices.Concat(inventory.Warnings, found, unsearched)
 	}
 
 	err := a.calls.Upsert(ctx, func(v store.View) ([]store.Change, error) {
@@ -51,7 +52,9 @@ func (a *API) remove(ctx context.Context, c cluster.StackCall[skepapi.RemovalReq
 		}
 
 		if c.Body.Volumes {
-			l.Write(store.EditLayerDatabases(v, func(d *cluster.LayerDatabase) { d.Released = d.Released || d.Stack == c.Stack })...)
+			l.Write(store.EditLayerDatabases(v, func(d *cluster.LayerDatabase) {
+				d.Released = d.Released || d.Stack == c.Stack
+			})...)
 		}
 
 		return l.Changes(), nil

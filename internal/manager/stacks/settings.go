@@ -222,7 +222,8 @@ func (a *API) keepSettings(v store.View, old, next *swarm.ServiceSpec, rollback 
 // keepReplicas stores a changed number of replicas.
 func keepReplicas(settings *cluster.StackSettings, deployed *compose.Service, old, next *swarm.ServiceSpec) {
 	replicas := cmp.Or(next.Mode.Replicated, &swarm.ReplicatedService{}).Replicas
-	if replicas == nil || store.Equal(old.Mode, next.Mode) || !plan.Scalable(deployed) || next.Labels[labels.Scale] != "" {
+	scaledByHand := plan.Scalable(deployed) && next.Labels[labels.Scale] == ""
+	if replicas == nil || store.Equal(old.Mode, next.Mode) || !scaledByHand {
 		return
 	}
 

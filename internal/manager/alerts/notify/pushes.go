@@ -39,7 +39,8 @@ func (x *pass) pushes() (all []*cluster.Alert) {
 			Kind: cluster.AlertReplaced, Name: s.Name, Stack: s.Name, Since: r.Settled(),
 			Title:  "A push has replaced the version that was chosen for stack " + s.Name,
 			Reason: fmt.Sprintf("commit %.7s serves: %s", r.Commit.ID, text),
-			Advice: fmt.Sprintf("If that is not intended, run 'skep stack pause %s' and 'skep stack rollback %[1]s'.", s.Name),
+			Advice: fmt.Sprintf("If that is not intended, run 'skep stack pause %s' and "+
+				"'skep stack rollback %[1]s'.", s.Name),
 		}
 		if Muted(x.v, &problem, x.now) {
 			continue

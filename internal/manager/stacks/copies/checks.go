@@ -87,7 +87,9 @@ func wantsCheck(v store.View, s *cluster.Service) bool {
 // needsCheck reports whether a stack runs, and has a service for which wantsCheck holds.
 func needsCheck(v store.View, s *cluster.Stack) bool {
 	runs := s.Revision > 0 && !s.IsDisposable() && !s.IsRemoved() && !s.Ending()
-	return runs && slices.ContainsFunc(store.OwnServices(v, s.Name, nil), func(service *cluster.Service) bool { return wantsCheck(v, service) })
+	return runs && slices.ContainsFunc(store.OwnServices(v, s.Name, nil), func(service *cluster.Service) bool {
+		return wantsCheck(v, service)
+	})
 }
 
 // firstBackups returns the time of the oldest stored backup of each stack.

@@ -47,7 +47,9 @@ func isVacant(v store.View, s *cluster.Stack) bool {
 		return len(store.ServicesOf(v, s.Name)) == 0 && s.Temporary == nil
 	}
 
-	return s.Revision == 0 && s.Follow == nil && !s.Configured() && !store.HasObjects(v, s.Name)
+	unused := s.Revision == 0 && s.Follow == nil && !s.Configured()
+
+	return unused && !store.HasObjects(v, s.Name)
 }
 
 // replaceData plans the restart of a stack with the data of another. Its jobs and hooks run, since the data may lack their
@@ -108,7 +110,9 @@ func (d *draft) planData(from *source, specs []*swarm.ServiceSpec) (*volumes.Cop
 
 		via, notes := runnableWhenClosed(from, stored.Stack)
 		request.Specs = slices.DeleteFunc(slices.Clone(specs), func(spec *swarm.ServiceSpec) bool {
-			return !slices.ContainsFunc(via.Services, func(s compose.Service) bool { return compose.ServiceName(d.Stack, s.Name) == spec.Name })
+			return !slices.ContainsFunc(via.Services, func(s compose.Service) bool {
+				return compose.ServiceName(d.Stack, s.Name) == spec.Name
+			})
 		})
 		all := len(data.Pairs)
 		if data, err = volumes.PlanCopy(d.View, request); err != nil {
@@ -168,7 +172,8 @@ const maxNamedHosts = 3
 // lockedDatabases returns a risk for each user and password in the copied data that one of specs does not expect.
 func lockedDatabases(from *source, data *volumes.CopyPlan, to string, specs []*swarm.ServiceSpec) (risks []cluster.Risk) {
 	secret := func(name string) string {
-		return string(cmp.Or(store.Secrets.Named(from.View, name), &cluster.Secret{Spec: &swarm.SecretSpec{}}).Spec.Data)
+		none := &cluster.Secret{Spec: &swarm.SecretSpec{}}
+		return string(cmp.Or(store.Secrets.Named(from.View, name), none).Spec.Data)
 	}
 
 	for _, v := range from.have.Volumes {

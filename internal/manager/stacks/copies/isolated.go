@@ -57,7 +57,8 @@ func (d *draft) closedCopy(l *revisions.Ledger, from *source) error {
 		return err
 	}
 	if len(content.Stack.Services) == 0 {
-		return errs.Conflictf("no service of %s can run in an isolated copy: %s", from.Stack.Name, strings.Join(d.Notes, "; "))
+		return errs.Conflictf("no service of %s can run in an isolated copy: %s",
+			from.Stack.Name, strings.Join(d.Notes, "; "))
 	}
 
 	data, err := d.planData(from, content.Stack.Specs())
@@ -172,8 +173,9 @@ func reduceToCheck(from *source, stack *compose.Stack, data *volumes.CopyPlan, n
 	isChecked := func(s *compose.Service) bool {
 		live := from.View.ServiceByName(compose.ServiceName(from.Stack.Name, s.Name))
 		getsBackup := func(p volumes.VolumePair) bool { return slot.SlotWith(from.View, live, p.Source.Name) > 0 }
+		wanted := live != nil && wantsCheck(from.View, live)
 
-		return stackcopy.Runs(s) && live != nil && wantsCheck(from.View, live) && slices.ContainsFunc(data.Pairs, getsBackup)
+		return stackcopy.Runs(s) && wanted && slices.ContainsFunc(data.Pairs, getsBackup)
 	}
 	if !slices.ContainsFunc(stack.Services, func(s compose.Service) bool { return isChecked(&s) }) {
 		reason := "no service of " + from.Stack.Name + " that has a backup can run in an isolated copy"

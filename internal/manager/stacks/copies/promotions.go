@@ -36,7 +36,9 @@ func (d *draft) promote(l *revisions.Ledger, from *source) error {
 	running.Variables = from.Stack.Running.Variables
 	p := stackcopy.Promotion{
 		From: stackcopy.Side{Name: from.Stack.Name, Values: running, Content: tested},
-		To:   stackcopy.Side{Name: d.Stack, Values: from.records.Values(l.View, l.Stack), Content: d.Have.Content(d.Have.LiveID)},
+		To: stackcopy.Side{
+			Name: d.Stack, Values: from.records.Values(l.View, l.Stack), Content: d.Have.Content(d.Have.LiveID),
+		},
 		Have: &d.Have.State,
 	}
 
@@ -99,7 +101,8 @@ func (d *draft) fillPromoted(from *source, tested, stack *compose.Stack) error {
 
 		p.Data = d.Have.Record.Values.Secrets[p.Key]
 		if at := slices.IndexFunc(present, func(x compose.Payload) bool { return revision.PlainName(&x) == p.Name }); at >= 0 && p.Data == nil {
-			if own := store.Secrets.Named(d.View, present[at].Name); own != nil && own.Spec.Labels[cluster.LabelStack] == d.Stack {
+			own := store.Secrets.Named(d.View, present[at].Name)
+			if own != nil && own.Spec.Labels[cluster.LabelStack] == d.Stack {
 				p.Data = own.Spec.Data
 			}
 		}
@@ -112,7 +115,8 @@ func (d *draft) fillPromoted(from *source, tested, stack *compose.Stack) error {
 			missing = append(missing, p.Key)
 		default:
 			p.Data = from.payload(skepapi.KindSecret, tested.Secrets[i].Name)
-			d.Notes = append(d.Notes, fmt.Sprintf("the new secret %s has the content that it has in %s", p.Name, from.Stack.Name))
+			d.Notes = append(d.Notes,
+				fmt.Sprintf("the new secret %s has the content that it has in %s", p.Name, from.Stack.Name))
 		}
 	}
 

@@ -96,8 +96,9 @@ func cleanersOf(l *revisions.Ledger) []*cluster.Service {
 // other in a content.
 func (s *source) payload(kind skepapi.ObjectKind, name string) []byte {
 	var found swarm.SecretSpec
-	if x := store.Secrets.Named(s.View, name); x != nil && kind == skepapi.KindSecret && len(confine.Secret(x.Spec)) == 0 {
-		found = *x.Spec
+	secret := store.Secrets.Named(s.View, name)
+	if secret != nil && kind == skepapi.KindSecret && len(confine.Secret(secret.Spec)) == 0 {
+		found = *secret.Spec
 	}
 	if x := store.Configs.Named(s.View, name); x != nil && kind == skepapi.KindConfig {
 		found.Labels, found.Data = x.Spec.Labels, x.Spec.Data
@@ -134,7 +135,8 @@ func (s *source) logins(stack *compose.Stack) map[string]string {
 
 	for _, service := range stack.Services {
 		image := service.Spec.TaskTemplate.ContainerSpec.Image
-		from, present := s.View.ServiceByName(compose.ServiceName(s.Stack.Name, service.Name)), s.View.ServiceByName(service.Spec.Name)
+		from := s.View.ServiceByName(compose.ServiceName(s.Stack.Name, service.Name))
+		present := s.View.ServiceByName(service.Spec.Name)
 		if from == nil || from.Spec.Labels[cluster.LabelStack] != s.Stack.Name || present != nil && present.RegistryAuth != "" {
 			continue
 		}

@@ -131,8 +131,10 @@ func releaseDatabases(l *Ledger, r *cluster.Revision) {
 		t := l.View.Task(d.Task)
 		replaced := t == nil || !t.Active() || l.View.Service(t.ServiceID) == nil
 		accepted := slices.ContainsFunc(r.Accepted, cluster.Risk{Code: cluster.DataInContainer, Subject: d.Subject()}.Is)
+		own := d.Stack == r.Stack && r.Order.Rights.Owns(labelsOf(l.View, *d))
+		givenUp := accepted && replaced && d.Volume == ""
 
-		if accepted && replaced && d.Stack == r.Stack && d.Volume == "" && r.Order.Rights.Owns(labelsOf(l.View, *d)) {
+		if own && givenUp {
 			d.Released = true
 		}
 	})...)

@@ -97,7 +97,8 @@ func stageCopy(s *step) {
 	}
 
 	c := s.r.Copy
-	request := volumes.CopyRequest{From: c.From, To: s.r.Stack, Time: c.Time, Nodes: c.Nodes, Specs: slices.Concat(s.state().Specs(), p.Stack.Specs())}
+	request := volumes.CopyRequest{From: c.From, To: s.r.Stack, Time: c.Time, Nodes: c.Nodes}
+	request.Specs = slices.Concat(s.state().Specs(), p.Stack.Specs())
 	if s.r.Cause == cluster.ByRestart {
 		request.Specs = s.state().Specs()
 	}

@@ -110,7 +110,8 @@ func (a *API) newDraft(ctx context.Context, l *Ledger, c submission, fromSource 
 	}
 
 	d.plan = planOf(&d.Revision, d.Content, d.Have)
-	if s.OwnRights && d.Content != nil && (d.Content.Author != "" || s.Cause == cluster.ByPromotion) {
+	ofAnother := d.Content != nil && (d.Content.Author != "" || s.Cause == cluster.ByPromotion)
+	if s.OwnRights && ofAnother {
 		d.plan.Distrust()
 	}
 	if err := a.Copies.SeedPreview(ctx, d, d.plan.Stack); err != nil {
@@ -136,7 +137,8 @@ func (a *API) newDraft(ctx context.Context, l *Ledger, c submission, fromSource 
 // Reuse makes the draft run the stored content of another revision.
 func (d *Draft) Reuse(r *cluster.Revision) {
 	d.Content = d.Have.Content(r.ConfigID)
-	d.Revision.ConfigID, d.Revision.Commit, d.Revision.Trusted = r.ConfigID, r.Commit, r.Trusted
+	d.Revision.ConfigID, d.Revision.Commit = r.ConfigID, r.Commit
+	d.Revision.Trusted = r.Trusted
 }
 
 func (d *Draft) restart(live *cluster.Revision) (err error) {
@@ -152,8 +154,9 @@ func (d *Draft) rollBack() error {
 		return errs.NotFoundf("nothing found in stack: %s", d.Stack)
 	}
 
-	number := d.Body.BackTo
-	if before := d.Have.BeforeValues().Number; before != 0 && (number == 0 || number == before) && d.Rights.HasStack(d.Stack) {
+	number, before := d.Body.BackTo, d.Have.BeforeValues().Number
+	meansValues := before != 0 && (number == 0 || number == before)
+	if meansValues && d.Rights.HasStack(d.Stack) {
 		number, d.revertsValues = before, true
 	}
 
@@ -198,7 +201,8 @@ func (d *Draft) applyValues(live *cluster.Revision) error {
 	}
 
 	order := d.Revision.Order
-	order.OnlyValues, order.Prune, d.Revision.Older = true, false, d.Have.History.RolledBack()
+	order.OnlyValues, order.Prune = true, false
+	d.Revision.Older = d.Have.History.RolledBack()
 	if d.Content.Author != "" && !live.Trusted {
 		order.Limit = live.ConfigID
 	}
@@ -218,7 +222,9 @@ func (d *Draft) repeatLive(live *cluster.Revision) error {
 
 	// An undo writes no job, also that of a change of values. Such a job has not been changed by hand.
 	if d.Body.DryRun {
-		d.Revision.Older = d.Have.History.Find(func(r *cluster.Revision) bool { return r.Applied && r.Cause != cluster.ByRestart }).Older
+		d.Revision.Older = d.Have.History.Find(func(r *cluster.Revision) bool {
+			return r.Applied && r.Cause != cluster.ByRestart
+		}).Older
 	}
 
 	switch {
@@ -251,7 +257,8 @@ func (d *Draft) deploy(l *Ledger) error {
 	d.Content = &content
 	live := l.History.Live()
 	if stored := d.Have.Content(live.ConfigID); stored != nil && revision.EqualStacks(stored.Stack, content.Stack) {
-		d.Revision.ConfigID, d.Revision.Commit, d.Revision.Trusted = live.ConfigID, live.Commit, content.Author == ""
+		d.Revision.ConfigID, d.Revision.Commit = live.ConfigID, live.Commit
+		d.Revision.Trusted = content.Author == ""
 	}
 
 	// Only the leader relates a revision to a commit. A client that could name one would choose what a job deploys next.
@@ -295,7 +302,9 @@ func (a *API) describe(d *Draft) skepapi.Plan {
 		// Without a target, the stack would have got local restore points if it had not been removed.
 		returns := d.Have.Record.IsRemoved() && d.View.Target("") == nil
 		answer.Risks = append(answer.Risks, p.Unprotected(func(service string) bool {
-			return returns || slices.ContainsFunc(store.Backups.List(d.View), func(b *cluster.Backup) bool { return b.Service == service && b.Stored() })
+			return returns || slices.ContainsFunc(store.Backups.List(d.View), func(b *cluster.Backup) bool {
+				return b.Service == service && b.Stored()
+			})
 		})...)
 	}
 	if d.Body.WithWrites {
@@ -309,7 +318,8 @@ func (a *API) describe(d *Draft) skepapi.Plan {
 func (a *API) settled(d *Draft) bool {
 	live := d.Have.History.Live()
 	changesData := d.plan.Data || d.Revision.Copy != nil
-	if d.plan.Changes() || changesData || d.Revision.ConfigID != live.ConfigID || !live.Phase.Serves() || d.Have.History.Current().Phase.UnderWay() {
+	changes := d.plan.Changes() || changesData || d.Revision.ConfigID != live.ConfigID
+	if changes || !live.Phase.Serves() || d.Have.History.Current().Phase.UnderWay() {
 		return false
 	}
 

@@ -139,9 +139,14 @@ func (s *step) plan() *plan.Plan {
 }
 
 // service returns a service of the stack, or nil if there is none that the revision's client owns.
-func (s *step) service(name string) *cluster.Service {
-	found := s.View.ServiceByName(name)
-	if found == nil || found.Spec.Labels[cluster.LabelStack] != s.r.Stack || found.HookOf != nil || !s.r.Order.Rights.Owns(found.Spec.Labels) {
+func (s *step) service(name string) *cluster.Service { return serviceOf(s.View, s.r, name) }
+
+func serviceOf(v store.View, r *cluster.Revision, name string) *cluster.Service {
+	found := v.ServiceByName(name)
+	if found == nil || found.HookOf != nil {
+		return nil
+	}
+	if found.Spec.Labels[cluster.LabelStack] != r.Stack || !r.Order.Rights.Owns(found.Spec.Labels) {
 		return nil
 	}
 
@@ -279,7 +284,8 @@ func (s *step) former(x plan.Step) cluster.FormerService {
 	}
 
 	was := cluster.FormerService{
-		Image: cluster.ImageName(live.Spec), RegistryAuth: live.RegistryAuth, Volumes: cluster.WrittenVolumes(live.Spec),
+		Image: cluster.ImageName(live.Spec), RegistryAuth: live.RegistryAuth,
+		Volumes:  cluster.WrittenVolumes(live.Spec),
 		Baseline: s.traffic[live.ID].baseline, Grade: int(gateways.Missing),
 	}
 

@@ -145,9 +145,11 @@ func TestARevisionThatReplacesData(t *testing.T) {
 		"waits for the download": {
 			transfer(cluster.Transfer{Phase: cluster.TransferCopying}), "fetching; waits for the download of backup b",
 		},
-		"restores after it":  {transfer(cluster.Transfer{Phase: cluster.TransferCopying, Fetched: true}), "restoring"},
-		"fails with it":      {transfer(cluster.Transfer{Phase: cluster.TransferFailed}), "failed restore"},
-		"fails without room": {transfer(cluster.Transfer{Phase: cluster.TransferFailed, NoRoom: true}), "failed no-room"},
+		"restores after it": {transfer(cluster.Transfer{Phase: cluster.TransferCopying, Fetched: true}), "restoring"},
+		"fails with it":     {transfer(cluster.Transfer{Phase: cluster.TransferFailed}), "failed restore"},
+		"fails without room": {
+			transfer(cluster.Transfer{Phase: cluster.TransferFailed, NoRoom: true}), "failed no-room",
+		},
 	})
 	testPhase(t, cluster.Restoring, map[string]transition{
 		"stops the services first": {

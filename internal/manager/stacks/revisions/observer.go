@@ -71,8 +71,7 @@ func (o *observer) observe(v store.View, r *cluster.Revision, content *revision.
 
 	all := map[string]serviceStatus{}
 	for _, name := range wanted(r, content) {
-		s := v.ServiceByName(name)
-		if s != nil && s.Spec.Labels[cluster.LabelStack] == r.Stack && r.Order.Rights.Owns(s.Spec.Labels) && !unwritten(r, name) {
+		if s := serviceOf(v, r, name); s != nil && !unwritten(r, name) {
 			all[name] = o.statusOf(r, s)
 		}
 	}
@@ -168,7 +167,7 @@ func (o *observer) show(r *cluster.Revision, stored *cluster.Service) (s swarm.S
 	return s, hookOutput
 }
 
-// explain returns the failure of a service that does not serve. What its health check or hook has printed goes to Output.
+// explain returns the failure of a service that does not serve. Output has what its health check or hook printed.
 func (o *observer) explain(s swarm.Service, stored *cluster.Service, hookOutput string) cluster.Failure {
 	text, task := o.tracker.Explain(o.ctx, s)
 	st := o.tracker.State[s.Spec.Name]

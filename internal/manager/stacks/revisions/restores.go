@@ -181,7 +181,9 @@ func (s *step) hold(service *cluster.Service, reason string) (running bool) {
 		return true
 	}
 
-	return slices.ContainsFunc(s.View.TasksOf(service.ID), func(t *cluster.Task) bool { return t.MayBeAlive() && !s.View.Node(t.NodeID).Down() })
+	return slices.ContainsFunc(s.View.TasksOf(service.ID), func(t *cluster.Task) bool {
+		return t.MayBeAlive() && !s.View.Node(t.NodeID).Down()
+	})
 }
 
 // stopsServices reports whether a revision may hold services.

@@ -64,7 +64,8 @@ func newScene(t *testing.T, phase cluster.Phase) *scene {
 	s.AddService(cluster.GatewayService, 0, nil, labels.Gateway+"=true")
 
 	s.wanted, s.live = []swarm.ServiceSpec{site("web:2")}, []swarm.ServiceSpec{site("web:1")}
-	s.first = cluster.Revision{Stack: "shop", Cause: cluster.ByHand, ConfigID: "1", Applied: true, Phase: cluster.Served}
+	s.first = cluster.Revision{Stack: "shop", Cause: cluster.ByHand, ConfigID: "1"}
+	s.first.Applied, s.first.Phase = true, cluster.Served
 	s.r = cluster.Revision{Stack: "shop", Cause: cluster.ByHand, ConfigID: "2", Order: &cluster.Order{}, Phase: phase}
 	s.services = map[string]serviceStatus{}
 	s.since, s.active = time.Now(), time.Now()
@@ -74,7 +75,8 @@ func newScene(t *testing.T, phase cluster.Phase) *scene {
 
 	s.r.Order.Planned = true
 	s.r.Writes = []cluster.ServiceWrite{{Verb: string(skepapi.Update), Name: web, ID: web}}
-	if slices.Contains([]cluster.Phase{cluster.BackingUp, cluster.Preparing, cluster.Fetching, cluster.Restoring}, phase) {
+	switch phase {
+	case cluster.BackingUp, cluster.Preparing, cluster.Fetching, cluster.Restoring:
 		return s
 	}
 
@@ -115,7 +117,8 @@ func (s *scene) store(t *testing.T) {
 	for number, specs := range map[int][]swarm.ServiceSpec{1: {site("web:1")}, 2: s.wanted} {
 		content := revision.Content{Number: number, Stack: &compose.Stack{Name: "shop"}}
 		for _, x := range specs {
-			content.Stack.Services = append(content.Stack.Services, compose.Service{Name: x.Name[len("shop_"):], Spec: x})
+			service := compose.Service{Name: strings.TrimPrefix(x.Name, "shop_"), Spec: x}
+			content.Stack.Services = append(content.Stack.Services, service)
 		}
 
 		config, err := content.Spec()

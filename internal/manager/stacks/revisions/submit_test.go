@@ -43,7 +43,8 @@ func TestAnUnchangedServiceGetsOnlyNewCredentials(t *testing.T) {
 		s.Write(l.Changes()...)
 
 		after := s.View().Service("web")
-		if after.RegistryAuth != c.want || after.SpecVersion != before.SpecVersion || !store.Equal(after.Spec, specOf(c.live)) {
+		sameSpec := after.SpecVersion == before.SpecVersion && store.Equal(after.Spec, specOf(c.live))
+		if after.RegistryAuth != c.want || !sameSpec {
 			t.Errorf("%s: the service has the login %q, and version %d of its spec", name, after.RegistryAuth, after.SpecVersion)
 		}
 	}

@@ -39,7 +39,8 @@ func watchTime(v store.View, s *cluster.Service) time.Duration {
 // beginWatch lets a revision serve. It is watched if it has changed services, and could be undone.
 func (s *step) beginWatch() {
 	r, order := s.r, s.r.Order
-	undoable := order.Fallback != 0 && differsFrom(r, s.ledger.History.Get(order.Fallback)) && r.BackTo == 0 && r.Cause != cluster.ByRestart
+	isUpdate := r.BackTo == 0 && r.Cause != cluster.ByRestart
+	undoable := isUpdate && order.Fallback != 0 && differsFrom(r, s.ledger.History.Get(order.Fallback))
 
 	order.Watched = map[string]cluster.WatchedService{}
 	for _, name := range wanted(r, s.content) {
