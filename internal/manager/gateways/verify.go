@@ -48,6 +48,20 @@ type Verdict struct {
 	Warnings []string
 }
 
+// glanceTime is how long Answers waits.
+const glanceTime = 5 * time.Second
+
+// Answers reports whether the first page of a site gives no error just now, or there is nothing to request.
+func Answers(ctx context.Context, p Prober, serviceID string) bool {
+	ctx, cancel := context.WithTimeout(ctx, glanceTime)
+	defer cancel()
+
+	answer, err := p.CheckSite(ctx, serviceID)
+	_, good := Demand{Least: Missing}.judge(answer, err)
+
+	return good || hasNoSite(err) || errors.Is(err, errStopped)
+}
+
 // Verify repeats the checks until the service passes, or the limit for what they find is over.
 func (d Demand) Verify(ctx context.Context, p Prober) Verdict {
 	var verdict Verdict

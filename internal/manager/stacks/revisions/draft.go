@@ -284,13 +284,13 @@ func (d *Draft) deploy(l *Ledger) error {
 }
 
 // describe returns the answer for a draft.
-func (a *API) describe(d *Draft) skepapi.Plan {
+func (a *API) describe(ctx context.Context, d *Draft) skepapi.Plan {
 	p := d.plan
 	proposal := p.Proposal(d.Body.Templates, payloadIDs(d.View))
 	answer := skepapi.Plan{
 		Stack: d.Stack, BackTo: p.BackTo, Risks: slices.Concat(d.Risks, p.Risks()), Overwritten: p.Overwritten(d.Have),
 		Warnings: slices.Concat(d.Notes, p.Exceptions), From: d.From, Copied: d.Copied, Kept: d.Kept, Closed: d.Closed,
-		MissingVolumes: a.Control.Proposals.MissingVolumes(proposal), Settled: a.settled(d),
+		MissingVolumes: a.Control.Proposals.MissingVolumes(proposal), Settled: a.settled(ctx, d),
 	}
 
 	for _, s := range p.Steps {
@@ -315,7 +315,7 @@ func (a *API) describe(d *Draft) skepapi.Plan {
 }
 
 // settled reports whether a draft is the live revision, which serves with all its tasks and sites.
-func (a *API) settled(d *Draft) bool {
+func (a *API) settled(ctx context.Context, d *Draft) bool {
 	live := d.Have.History.Live()
 	changesData := d.plan.Data || d.Revision.Copy != nil
 	changes := d.plan.Changes() || changesData || d.Revision.ConfigID != live.ConfigID
@@ -330,10 +330,22 @@ func (a *API) settled(d *Draft) bool {
 		}
 
 		status := readiness.Of(*s, control.ShowTasks(d.View, s.ID, true))
-		answers := d.View.Routes()[s.ID] == nil || a.Gateways.LastGrade(d.View, s.ID) >= gateways.Missing
+		crashes := status.Probation > 0 && status.Failures > 0
 
-		return !status.Serves() || status.Probation > 0 && status.Failures > 0 || !answers
+		return !status.Serves() || crashes || !a.answers(ctx, d, s.ID)
 	})
+}
+
+// answers reports whether a service has no site, or one that works. A dry run makes no request for that.
+func (a *API) answers(ctx context.Context, d *Draft, serviceID string) bool {
+	switch {
+	case d.View.Routes()[serviceID] == nil:
+		return true
+	case d.Body.DryRun:
+		return a.Gateways.LastGrade(d.View, serviceID) >= gateways.Missing
+	}
+
+	return gateways.Answers(ctx, a.Gateways, serviceID)
 }
 
 // check returns the error with which the swarm would refuse a step of a draft. It changes nothing.

@@ -65,7 +65,7 @@ func (a *API) SubmitWith(ctx context.Context, c submission, fromSource Planner) 
 		d.Notes = append(d.Notes, unsearched...)
 	}
 
-	answer := a.describe(d)
+	answer := a.describe(ctx, d)
 	refusal := a.check(ctx, d)
 	switch {
 	case c.Body.DryRun && refusal != nil && !errdefs.IsUnavailable(refusal):
