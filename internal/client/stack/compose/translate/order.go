@@ -14,19 +14,23 @@ import (
 	"github.com/skep-dev/skep/internal/specs/route"
 )
 
-// chooseOrder makes start-first the default order of a service that had a host name when it was created, or on which a
-// service with a host name depended. If updates still interrupt a site, it explains why. An existing service keeps its
-// default, so that adding or removing a host name has no side effect.
+// chooseOrder makes start-first the default order of a service that has got a host name, or on which a service with a
+// host name depended when it was created. If updates still interrupt a site, it explains why. A service that loses its
+// host name keeps its default, and so does a site that other software has deployed.
 func (t *translator) chooseOrder(s *compose.Service) {
 	if compose.Job(&s.Spec) {
 		return
 	}
-	routed := route.Wanted(s.Spec.Labels)
+	running := t.running(s)
+	wasRouted := running != nil && route.Wanted(running.Labels) // also by a host name of the stack's settings
+	routed := route.Wanted(s.Spec.Labels) || wasRouted
 	backsSite := t.backsASite(s.Name)
 	partOfSite := routed || s.Build != nil && backsSite
 	s.PrefersStartFirst = routed || backsSite
-	if t.running(s) != nil {
-		s.PrefersStartFirst = t.deployed(s).PrefersStartFirst
+	if running != nil {
+		deployed := t.deployed(s)
+		addedSince := deployed.Name != "" && !route.Wanted(deployed.Spec.Labels)
+		s.PrefersStartFirst = deployed.PrefersStartFirst || routed && (addedSince || !wasRouted)
 	}
 	switch reason := reasonToStopFirst(&s.Spec); {
 	case reason == "" && s.PrefersStartFirst:
