@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"strings"
 	"sync"
 	"time"
 
@@ -111,8 +110,7 @@ func (d *driver) run(ctx context.Context) {
 func (d *driver) step(ctx context.Context, l *Ledger, r *cluster.Revision) bool {
 	operations := d.decide(l, r)
 	if f := l.History.Get(d.number).Failure; f != nil && f.TaskID != "" && d.Tail != nil {
-		log := strings.ReplaceAll("\n"+d.Tail(ctx, f.TaskID), "\n  | ", "\n")
-		f.Output = clean(f.Output + log[1:])
+		f.Output = clean(f.Output + outputLines(d.Tail(ctx, f.TaskID)))
 	}
 
 	if changes := l.Changes(); len(changes) > 0 {

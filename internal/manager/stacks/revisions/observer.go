@@ -209,12 +209,20 @@ func (o *observer) explain(s swarm.Service, stored *cluster.Service, hookOutput 
 		f.Detail, checkOutput = "service "+s.Spec.Name+" does not serve: a task waits for its data", task.Status.Err
 	}
 
-	for line := range strings.Lines(checkOutput + "\n" + hookOutput) {
+	f.Output = outputLines(checkOutput + "\n" + hookOutput)
+
+	return f
+}
+
+// outputLines returns quoted output as for cluster.Failure.Output: without the marks and without empty lines.
+func outputLines(quoted string) (output string) {
+	for line := range strings.Lines(quoted) {
 		if line != "\n" {
-			f.Output += strings.TrimSuffix(strings.TrimPrefix(line, "  | "), "\n") + "\n"
+			output += strings.TrimSuffix(strings.TrimPrefix(line, "  | "), "\n") + "\n"
 		}
 	}
-	return f
+
+	return output
 }
 
 // crashes describes, for at most ten services, the last task that has failed since a revision began.
