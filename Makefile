@@ -24,7 +24,7 @@ DESKTOP ?= darwin_amd64 darwin_arm64 windows_amd64
 DIST    ?= dist
 
 # All targets compile with the same Go and the same settings, so that each finds in Go's cache what
-# another compiled; only `test` turns off inlining in skep's own packages. Whatever the
+# another compiled; only the tests that need no root are compiled without inlining. Whatever the
 # environment says, it is no older Go than go.mod names.
 flags := -trimpath -tags=grpcnotrace
 export GOTOOLCHAIN := $(shell scripts/toolchain.sh)

@@ -42,7 +42,7 @@ finish() {
 slowest() {
 	compgen -G "$work/*.json" >/dev/null || return 0
 	printf '\nThe slowest tests:\n'
-	cat "$work"/*.json | gotestsum tool slowest --threshold 1s | awk '{
+	cat "$work"/*.json | "$work/gotestsum" tool slowest --threshold 1s | awk '{
 		sub("github.com/skep-dev/skep/", ""); split($2, name, "/")
 		if (!(($1 " " name[1]) in printed) && n++ < 20) printf "%10s  %s %s\n", $3, $1, $2
 		printed[$1 " " $2]
@@ -57,12 +57,14 @@ summary() {
 	cat "$work"/*.json | go run ./test/summary "$@"
 }
 
-gotestsum() { "$(go -C test/tools tool -n gotestsum)" "$@"; }
-
 # gotest ARGUMENT…: go test, which prints a line for each package and the output of failed tests. It leaves vet to
 # `make lint`, since vet would parse every dependency a second time.
 gotest() {
-	"${isolate[@]}" "$(go -C test/tools tool -n gotestsum)" --format pkgname --format-hide-empty-pkg --hide-summary skipped \
+	# `go tool` ignores the flags in GOFLAGS, and would compile the standard library a second time.
+	if [ ! -x "$work/gotestsum" ]; then
+		go -C test/tools build -buildvcs=false -ldflags=-s -o "$work" gotest.tools/gotestsum || return
+	fi
+	"${isolate[@]}" "$work/gotestsum" --format pkgname --format-hide-empty-pkg --hide-summary skipped \
 		--jsonfile "$(mktemp "$work/XXXX.json")" -- -vet=off "$@"
 }
 

@@ -5,14 +5,21 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/stages.sh
 
+# compile_quickly makes later go commands, also those of tests, compile and link in less time. Only the standard library
+# runs long enough to repay its inlining. The tag notfastpath skips a megabyte of code that only a benchmark imports.
+compile_quickly() {
+	export GOFLAGS="$GOFLAGS -tags=grpcnotrace,notfastpath '-gcflags=all=-l -dwarf=false' -gcflags=std=-dwarf=false"
+	export GOGC=${GOGC:-400}
+}
+
 unit() {
 	local packages code=0
 	trap 'rm -rf "$work"' EXIT
+	compile_quickly
 	mapfile -t packages < <(unit_packages | tac) # the scenarios and simulations take longest, so they start first
 	# The slowest tests wait for real timers, so more run at once than there are cores.
-	# Most of skep's own packages are compiled twice, with and without their tests, and inlining makes that slow.
 	# On two cores that also compile, the scenarios can take more than the ten minutes that Go allows.
-	GOGC=${GOGC:-400} gotest -gcflags='./...=-l -dwarf=false' -short -timeout 30m -p $(($(nproc) + 1)) -parallel 16 "${packages[@]}" || code=$?
+	gotest -short -timeout 30m -p $(($(nproc) + 1)) -parallel 16 "${packages[@]}" || code=$?
 	summary -brief
 	echo "Not run: the tests that need root or more programs. Run them with: make test-hosts"
 	return $code
@@ -108,7 +115,7 @@ one() {
 		*) if [ "$(id -u)" = 0 ] && grep -qxF "$dir" <(root_packages); then subjects+=(onehost); fi ;;
 		esac
 	done
-	[ ${#subjects[@]} = 0 ] || prepare "${subjects[@]}"
+	if [ ${#subjects[@]} = 0 ]; then compile_quickly; else prepare "${subjects[@]}"; fi
 	stage "$T" one_test "$T" "${dirs[@]}"
 }
 
