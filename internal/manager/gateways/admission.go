@@ -87,7 +87,7 @@ func awaitsCheck(v store.View, t *cluster.Task) bool {
 // examine checks a task until it passes. After the limit of a result it records the failure, which fails the update,
 // and goes on, since an update may stay paused until the cause is gone.
 func (l *Admission) examine(ctx context.Context, taskID string) {
-	e := exam{Checker: l.Gateways, began: time.Now()}
+	e := exam{checker: l.Gateways, began: time.Now()}
 
 	for {
 		v := l.Store.View()

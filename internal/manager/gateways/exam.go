@@ -37,8 +37,8 @@ func noEvidence(err error) result {
 
 // exam compares a new task of an update with the running version, in several attempts.
 type exam struct {
-	*Checker
-	began time.Time
+	checker *Checker
+	began   time.Time
 
 	excused bool   // the last answer was bad, and so was that of the running version
 	telling Answer // the last answer, unless that was silence
@@ -63,9 +63,10 @@ func (e *exam) attempt(ctx context.Context, v store.View, t *cluster.Task) resul
 // compareSite checks the first page of a site and, at the first task of a version, the pages that it leads to.
 func (e *exam) compareSite(ctx context.Context, v store.View, t *cluster.Task) result {
 	req := siteRequest{task: t, node: checkingNode(v, t), pages: e.links.next()}
-	req.crawl = e.findings.of(t.ServiceID).crawl.version != t.SpecVersion && !rollsBack(v, v.Service(t.ServiceID))
+	crawled := e.checker.findings.of(t.ServiceID).crawl.version == t.SpecVersion
+	req.crawl = !crawled && !rollsBack(v, v.Service(t.ServiceID))
 
-	answer, err := e.checkTask(ctx, v, req)
+	answer, err := e.checker.checkTask(ctx, v, req)
 	switch {
 	case hasNoSite(err): // a revision says so
 		return result{outcome: passed}
@@ -126,14 +127,14 @@ func (e *exam) running(ctx context.Context, v store.View, serviceID string) (Ans
 	if t, err := oldestServing(v, serviceID); err == nil {
 		// A closed port says nothing, since the update may have changed the port of the route. Nor does silence, since
 		// the task may have gone with a reboot that the leader has yet to learn of.
-		answer, err := e.checkTask(ctx, v, siteRequest{task: t})
+		answer, err := e.checker.checkTask(ctx, v, siteRequest{task: t})
 		if err == nil && answer.Grade() != Closed && answer.End != feed.VisitUnanswered {
-			e.visits.remember(serviceID, answer)
+			e.checker.visits.remember(serviceID, answer)
 			return answer, answer.Grade()
 		}
 	}
 
-	return Answer{}, max(e.LastGrade(v, serviceID), Broken)
+	return Answer{}, max(e.checker.LastGrade(v, serviceID), Broken)
 }
 
 // compareLinks judges the crawl in an answer to req, and records it once it has passed.
@@ -151,7 +152,7 @@ func (e *exam) compareLinks(ctx context.Context, v store.View, req siteRequest, 
 
 	r := e.links.result(time.Since(e.began))
 	if r.outcome == passed {
-		e.findings.setCrawl(t.ServiceID, e.links.record(t))
+		e.checker.findings.setCrawl(t.ServiceID, e.links.record(t))
 	}
 
 	return r
@@ -161,14 +162,15 @@ func (e *exam) compareLinks(ctx context.Context, v store.View, req siteRequest, 
 // does not give its first page, that is what was last seen of it.
 func (e *exam) runningPages(ctx context.Context, v store.View, req siteRequest) ([]feed.Page, error) {
 	serviceID := req.task.ServiceID
-	last := e.findings.of(serviceID).crawl.pages
+	last := e.checker.findings.of(serviceID).crawl.pages
 
 	t, err := oldestServing(v, serviceID)
 	if err != nil {
 		return last, nil
 	}
 
-	answer, err := e.checkTask(ctx, v, siteRequest{task: t, node: req.node, crawl: true, pages: e.links.suspects()})
+	req.task, req.pages = t, e.links.suspects()
+	answer, err := e.checker.checkTask(ctx, v, req)
 	switch {
 	case err != nil:
 		return nil, err
@@ -181,9 +183,9 @@ func (e *exam) runningPages(ctx context.Context, v store.View, req siteRequest) 
 
 // comparePorts checks that the published ports which have accepted connections before do so again.
 func (e *exam) comparePorts(ctx context.Context, v store.View, t *cluster.Task) result {
-	ports := e.acceptedPorts(ctx, v, t)
+	ports := e.checker.acceptedPorts(ctx, v, t)
 
-	closed, err := e.closedOf(ctx, v, t, ports)
+	closed, err := e.checker.closedOf(ctx, v, t, ports)
 	switch {
 	case err != nil:
 		return noEvidence(err)
