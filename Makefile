@@ -54,11 +54,11 @@ release: ## The signed packages of a release: SIGNING_KEY=FILE; fails if the pro
 	@$(MAKE) --no-print-directory packages
 
 .PHONY: check-tag
-check-tag: ## Check that a tag fits VERSION and the changelog: TAG=v1.4.0
+check-tag: ## Check that a tag fits VERSION and the changelog: TAG=v1.5.0
 	@scripts/publish.sh check
 
 .PHONY: publish
-publish: ## Make the release of a tag and publish it on GitHub: TAG=v1.4.0 SIGNING_KEY=FILE
+publish: ## Make the release of a tag and publish it on GitHub: TAG=v1.5.0 SIGNING_KEY=FILE
 	@DIST=$(DIST) scripts/publish.sh
 
 .PHONY: deps

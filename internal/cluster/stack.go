@@ -81,8 +81,7 @@ func (s *Stack) Configured() bool {
 	return s.Seal != nil || hasValues || hasSettings
 }
 
-// FormerHistory is what releases up to 1.3 have stored in place of revisions. Package migrations converts it as soon as no
-// such manager can lead any more.
+// FormerHistory is what releases up to 1.3 have stored in place of revisions. Only package migrations reads it.
 type FormerHistory struct {
 	Deploys, Open, Runs, Risks json.RawMessage `json:",omitempty"`
 }

@@ -49,7 +49,7 @@ type StackFollow struct {
 	// AcceptedSeeds are paths of the project whose volumes keep their first files although commits change them. The
 	// deploy warns of that, instead of refusing the commit.
 	AcceptedSeeds []string `json:",omitempty"`
-	// HoldsAll is set in every new source, because managers of 1.3 otherwise hold fewer commits.
+	// HoldsAll is only for package migrations, which skips the sources that have it.
 	HoldsAll bool `json:",omitempty"`
 	// Draft means that commits are only read, until a user asks for the first deploy. Survey is nil until one has been read.
 	Draft  bool    `json:",omitempty"`

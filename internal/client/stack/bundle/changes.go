@@ -156,8 +156,8 @@ func (d *Deployed) comparable(ctx context.Context) ([]*deployedImage, error) {
 	return images, nil
 }
 
-// cannotCompare reports whether an error means that no node has an image, that an upgrade of the swarm is unfinished, or
-// that the client may only plan. Any other error ends the deploy, since a whole upload could replace unchanged tasks.
+// cannotCompare reports whether an error means that no node has an image, or that the client may only plan.
+// Any other error ends the deploy, since a whole upload could replace unchanged tasks.
 func cannotCompare(err error) bool {
 	return errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) || errdefs.IsConflict(err) || errdefs.IsPermissionDenied(err)
 }

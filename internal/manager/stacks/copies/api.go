@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
@@ -75,6 +76,10 @@ func (a *API) submit(ctx context.Context, c cluster.StackCall[skepapi.Submission
 
 // editRecord lets f change the record of a stack, and writes it.
 func (a *API) editRecord(ctx context.Context, stack string, f func(store.View, *cluster.Stack) error) error {
+	if !cluster.ValidStackName(stack) {
+		return errs.Invalidf("invalid stack name: %.255q", stack)
+	}
+
 	return a.calls.Upsert(ctx, func(v store.View) ([]store.Change, error) {
 		l := revisions.NewLedger(time.Now(), v, stack)
 		if l.Stack.Purge.Active() {

@@ -30,7 +30,8 @@ func (t *translator) chooseOrder(s *compose.Service) {
 	if running != nil {
 		deployed := t.deployed(s)
 		addedSince := deployed.Name != "" && !route.Wanted(deployed.Spec.Labels)
-		s.PrefersStartFirst = deployed.PrefersStartFirst || routed && (addedSince || !wasRouted)
+		becameSite := routed && (addedSince || !wasRouted)
+		s.PrefersStartFirst = deployed.PrefersStartFirst || becameSite
 	}
 	switch reason := reasonToStopFirst(&s.Spec); {
 	case reason == "" && s.PrefersStartFirst:
