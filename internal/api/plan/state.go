@@ -51,10 +51,10 @@ func (s *State) Specs() (all []*swarm.ServiceSpec) {
 	return all
 }
 
-// deployed reports whether a stack equals the live content.
+// deployed reports whether a stack runs like the live content.
 func (s *State) deployed(stack *compose.Stack) bool {
 	live := s.Live().Stack
-	return live != nil && revision.EqualStacks(live, stack)
+	return live != nil && revision.RunAlike(live, stack)
 }
 
 // applied returns the revisions that have written services and whose content is kept, each with that, the newest first.
