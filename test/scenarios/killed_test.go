@@ -42,5 +42,6 @@ func TestATaskThatWasKilledAtItsStopSaysSo(t *testing.T) {
 
 		contains(t, third.Out, "Stack shop serves")
 		contains(t, f.Do("m1", "stack ps --no-trunc shop"), "killed after 12s", "stop_grace_period")
+		contains(t, third.Err, "a task of service shop_web was killed after 12s")
 	})
 }

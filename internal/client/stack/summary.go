@@ -47,6 +47,7 @@ func (r *rollout) summarize(ctx context.Context) {
 	}
 
 	printSource(out, r.plan)
+	r.warnOfKills(ctx)
 	uncertified := r.printURLs(ctx, services)
 	switch {
 	case r.unchanged:
