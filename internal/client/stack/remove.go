@@ -85,8 +85,8 @@ func (f removeFlags) run(ctx context.Context, docker command.Cli, stacks []strin
 	return errors.Join(errs...)
 }
 
-// announceRemoval tells the leader of a removal, and returns what stays. Errors are ignored: Docker and the previous release
-// have no such route, and the leader also notices by itself that the services are gone.
+// announceRemoval tells the leader of a removal, and returns what stays. Errors are ignored: Docker has no such
+// route, and the leader also notices by itself that the services are gone.
 func announceRemoval(ctx context.Context, api client.APIClient, stack string, r skepapi.RemovalRequest) (stays skepapi.StackInventory) {
 	_ = rawapi.CallJSON(ctx, api, "POST", pathOf(stack, "remove"), r, &stays)
 	return stays
