@@ -73,7 +73,7 @@ func addWhatLabelNeeds(spec *swarm.ServiceSpec, label string) {
 			spec.Labels[labels.BackupCommand] = "pg_dump"
 		}
 		fallthrough
-	case "keep-data":
+	case "keep-data", "link", "standby", "auto-recover":
 		spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/data"}}
 	case "follow":
 		spec.Labels["skep.follow"] = "true"
@@ -87,7 +87,7 @@ func addWhatLabelNeeds(spec *swarm.ServiceSpec, label string) {
 		spec.Labels[cluster.LabelStack] = "shop"
 		fallthrough
 	case "http":
-		spec.Labels["skep.http.host"] = "example.com"
+		spec.Labels["skep.http.host"] = "shop.example.com"
 	case "scale":
 		withLabels("skep.scale", "0..10", "skep.scale.requests", "1", "skep.http.host", "example.com")(spec)
 		spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 1e8, MemoryBytes: 1 << 26}}
