@@ -21,7 +21,7 @@ import (
 
 // stacksWithRevisions are those of the scripts, except for the preview.
 var stacksWithRevisions = strings.Fields(
-	"stack data shop project vault blog held notes promoted rehearsal layers removed wiki")
+	"stack data shop project vault blog held notes promoted rehearsal kept loose removed wiki")
 
 // rememberStacks records the revisions, values and settings of stacks, and returns a check for after the upgrade.
 func rememberStacks(f *fleet.Fleet) (check func()) {
@@ -129,9 +129,9 @@ func checkRevisionsUsable(f *fleet.Fleet, dir string) {
 	f.Do("m2", "stack restart notes")
 	f.OutputIs("pending", "m1", "exec notes_db sh -c", "echo $MODE")
 
-	f.Refused(1, "/db/app.sqlite3 is in no volume", "m2", "stack restart layers loose")
-	f.Do("m2", "stack restart layers kept")
-	f.Says("SQLite format 3", "m1", "exec layers_kept head -c 15 /db/app.sqlite3")
+	f.Refused(1, "/db is in no volume", "m2", "stack restart loose")
+	f.Do("m2", "stack restart kept")
+	f.Says("SQLite format 3", "m1", "exec kept_app head -c 15 /db/app.sqlite3")
 
 	f.Do("m2", "stack restore-values purged")
 	for _, stack := range []string{"removed", "purged"} {

@@ -100,14 +100,14 @@ skep exec notes_db sh -c 'echo second >/data/file'
 skep stack set notes MODE=pending
 
 # Two databases in containers, of which one is moved to a volume.
-project layers <<'END'
-services: {kept: *holder, loose: *holder}
+project layer <<'END'
+services: {app: *holder}
 END
-skep stack deploy --quiet layers
-for service in kept loose; do
-	skep exec "layers_$service" sh -c 'mkdir /db; printf "SQLite format 3\0\2\0%1006s" >/db/app.sqlite3'
+for stack in kept loose; do
+	skep stack deploy --quiet $stack
+	skep exec ${stack}_app sh -c 'mkdir /db; printf "SQLite format 3\0\2\0%1006s" >/db/app.sqlite3'
 done
-skep stack keep layers kept
+skep stack keep kept
 
 # A stack that is removed, and one that is purged. Each had a value.
 project ended <<'END'
