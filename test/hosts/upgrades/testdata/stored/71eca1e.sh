@@ -133,7 +133,7 @@ services:
 END
 skep stack deploy --quiet wiki
 skep stack set wiki --host-name-add www.wiki.example.test --main-host-name wiki.example.test
-skep service scale --quiet wiki_web=2
+skep service scale wiki_web=2
 address=$(skep node inspect m1 --format '{{.Status.Addr}}')
 curl -sSk --resolve "wiki.example.test:443:$address" -H 'X-Request-Id: stored' -X PATCH https://wiki.example.test/edit
 echo 'back soon' >page.html
