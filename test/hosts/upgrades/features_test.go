@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/skep-dev/skep/test/hosts/fixtures/testca"
@@ -48,6 +49,9 @@ func remember(f *fleet.Fleet, paths ...string) (check func()) {
 			var answer any
 			if err := f.Call("m1", "GET", path, nil, &answer); err != nil {
 				f.T.Fatal(err)
+			}
+			if list, isList := answer.([]any); isList {
+				answer = slices.DeleteFunc(list, isMixedStack)
 			}
 			all[path] = answer
 		}

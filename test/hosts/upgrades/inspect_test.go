@@ -136,6 +136,7 @@ var differences = []struct{ what, why string }{
 	{`/configs/\S+ Spec Data (File: |Stack Services \d+ Spec TaskTemplate ContainerSpec Env\b)`, "checkContents fills in their references"},
 	{`/configs/\S+ Spec Labels skep.stack.outcome: .* and is <nil>`, "rememberRevisions finds the outcome in the history"},
 	{`/skep/stacks \d+ (Revision|ConfigID|Outcome|Reason|Started|Ended|Author|Commit|Crashes|Progress|History|Risks)\b`, "they are in the history"},
+	{`/skep/stacks \d+ (Newest|LastGood)\b`, "monitoring ends, and rememberStacks compares the revisions"},
 	{`/skep/follows \d+ Runs\b`, "runs are revisions, which awaitCommit finds"},
 	{`/tasks/\S+ (UpdatedAt|Version)`, "a task moves to the converted version of its spec"},
 	{`/swarm (UpdatedAt|Version)`, "the state is in another format"},

@@ -147,6 +147,12 @@ func checkRevisionsUsable(f *fleet.Fleet, dir string) {
 	f.Running("m1", "wiki_web", 2)
 }
 
+// isMixedStack reports whether an element of a list from the API is the stack that deployWithBoth adds.
+func isMixedStack(element any) bool {
+	fields, _ := element.(map[string]any)
+	return fields["Name"] == "mixed"
+}
+
 // deployWithBoth changes a site with the release's command line at an upgraded manager, and with the current one at
 // another manager.
 func (s *oldSwarm) deployWithBoth(f *fleet.Fleet, upgraded, other string) {
