@@ -1,6 +1,7 @@
 package reboot
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -90,8 +91,8 @@ func (p *planner) work(n *cluster.Node) string {
 		}
 	}
 	for _, s := range store.Stacks.List(p.v) {
-		if slices.ContainsFunc(store.History(p.v, s.Name), func(r *cluster.Revision) bool { return !r.Phase.Ended() && r.Phase != cluster.Blocked }) {
-			return "the deploy of stack " + s.Name
+		if waits := p.deploy(s.Name); waits != "" {
+			return waits
 		}
 	}
 	for _, t := range p.v.TasksOn(n.ID) {
@@ -104,6 +105,30 @@ func (p *planner) work(n *cluster.Node) string {
 		}
 	}
 	return ""
+}
+
+// deploy names the deploy of a stack that has not ended. Of one that is only monitored, it says for how long.
+func (p *planner) deploy(stack string) (waits string) {
+	for _, r := range store.History(p.v, stack) {
+		if r.Phase.Ended() || r.Phase == cluster.Blocked {
+			continue
+		}
+		if r.Phase != cluster.Monitoring || r.Order == nil {
+			return "the deploy of stack " + stack
+		}
+
+		var length time.Duration
+		for name := range r.Order.Watched {
+			if s := p.v.ServiceByName(name); s != nil {
+				length = max(length, s.WatchTime())
+			}
+		}
+
+		end := r.Entered(cluster.Monitoring).Add(length).UTC().Format(time.TimeOnly)
+		waits = fmt.Sprintf("the monitoring of stack %s, which takes %v and should end at %s UTC", stack, length, end)
+	}
+
+	return waits
 }
 
 // entry names a way by which clients still reach the node although another could serve them.

@@ -89,6 +89,14 @@ func TestWhatARebootWaitsFor(t *testing.T) {
 		{"the move", false, func(f *fixture) {
 			f.Write(store.Transfers.Create(&cluster.Transfer{ID: "x", Phase: cluster.TransferCopying}))
 		}},
+		{"the deploy of stack shop", false, func(f *fixture) {
+			f.AddRevision(cluster.Revision{Stack: "shop", Order: &cluster.Order{}}, cluster.Starting)
+		}},
+		{"the monitoring of stack shop, which takes 2h0m0s and should end at 02:00:00 UTC", false, func(f *fixture) {
+			f.AddService("shop_web", 0, nil, "skep.update.watch=2h")
+			order := &cluster.Order{Watched: map[string]cluster.WatchedService{"shop_web": {}}}
+			f.AddRevision(cluster.Revision{Stack: "shop", Order: order}, cluster.Monitoring)
+		}},
 		{"job report", false, func(f *fixture) {
 			f.Write(store.Services.Create(&cluster.Service{ID: "report", Spec: &swarm.ServiceSpec{
 				Annotations: swarm.Annotations{Name: "report"}, Mode: swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}},
