@@ -83,7 +83,10 @@ func worse(before cluster.RequestCounts, periods []cluster.RequestCounts) bool {
 }
 
 // rises reports whether the share of failed requests exceeds twice the former share by more than one percentage point.
-func rises(before, after cluster.RequestCounts) bool { return rate(after) > 2*rate(before)+0.01 }
+// If so many failed before that their share cannot double, it is enough that the share of good answers is halved.
+func rises(before, after cluster.RequestCounts) bool {
+	return rate(after) > min(2*rate(before)+0.01, (1+rate(before))/2)
+}
 
 func rate(c cluster.RequestCounts) float64 { return float64(c.Failed) / float64(max(c.Requests, 1)) }
 
