@@ -1,5 +1,7 @@
 package cluster
 
+import "time"
+
 // RequestCounts are the requests by which a site is judged. Gateways limit what each client adds, so the counts are
 // lower than those of a RequestSummary.
 type RequestCounts struct {
@@ -10,6 +12,9 @@ type RequestCounts struct {
 	Served, Lost, Slow uint64 `json:",omitempty"`
 	// Doubtful are failures beyond Requests, which a single client may have provoked.
 	Doubtful uint64 `json:",omitempty"`
+	// Incomplete means that requests of the period are unknown, because a gateway has not reported them to this leader.
+	// The counts are then a lower bound, and no failure among them is no evidence of success.
+	Incomplete bool `json:",omitempty"`
 }
 
 // Add adds other to c.
@@ -20,6 +25,26 @@ func (c *RequestCounts) Add(other RequestCounts) {
 	c.Lost += other.Lost
 	c.Slow += other.Slow
 	c.Doubtful += other.Doubtful
+	c.Incomplete = c.Incomplete || other.Incomplete
+}
+
+// BrokenPages are the pages of a site that have worked, and now fail for all their clients. They are stored, since no
+// other memory outlasts a reboot. The ID is that of the service.
+type BrokenPages struct {
+	ID string
+	Meta
+	// Version identifies what the tasks ran when the pages failed.
+	Version string
+	Pages   []BrokenPage // the oldest first
+}
+
+// BrokenPage is one of BrokenPages.
+type BrokenPage struct {
+	// Key is the hash by which gateways recognize the page's requests, and Name has their method and the pattern of
+	// their path.
+	Key, Name string
+	Status    int
+	Since     time.Time
 }
 
 // GoodVisit is the best that the checks of a site have found since it got its URL. Its ID is that of the service.

@@ -26,7 +26,7 @@ type Happening struct {
 	Trouble bool `json:",omitempty"`
 	Title   string
 	Detail  string `json:",omitempty"`
-	// Condition is the health.Kind of a problem, and Name is that of its subject.
+	// Condition is the health.Kind of a problem, and Name is that of its subject or of a removed node.
 	Condition, Name          string `json:",omitempty"`
 	Stack, ServiceID, NodeID string `json:",omitempty"`
 	Author                   string `json:",omitempty"` // of a deploy or a maintenance
@@ -39,6 +39,7 @@ type HappeningKind string
 const (
 	HappenedProblem     HappeningKind = "problem"
 	HappenedBoot        HappeningKind = "boot"
+	HappenedRemoval     HappeningKind = "node-removed"
 	HappenedLeader      HappeningKind = "leader"
 	HappenedAddress     HappeningKind = "address"
 	HappenedRestore     HappeningKind = "restore"

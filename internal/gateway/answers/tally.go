@@ -45,6 +45,19 @@ func (r *Request) reads() bool { return r.Method == http.MethodGet || r.Method =
 
 func (r *Request) isRoot() bool { return r.reads() && r.Path == "/" && r.Query == "" }
 
+// page returns the parts that identify the request's page. They are the same for paths that differ only in an id at
+// their end.
+func (r *Request) page() [5]string {
+	dir, last := path.Split(strings.TrimSuffix(r.Path, "/"))
+	if !strings.ContainsAny(last, "0123456789") {
+		return r.url()
+	}
+
+	return [...]string{r.Method, r.Host, dir, r.Query, "id"}
+}
+
+func (r *Request) url() [5]string { return [5]string{r.Method, r.Host, r.Path, r.Query} }
+
 // source returns the client's address, or its /64 in IPv6.
 func (r *Request) source() netip.Addr {
 	if r.Client.Is6() {
@@ -59,10 +72,13 @@ type Tally struct {
 
 	mu      sync.Mutex
 	waiting map[*Request]struct{}
-	pages   map[uint64]page        // those that have worked, by key
-	clients map[netip.Addr]counts  // since the last report
-	failing map[netip.Addr]streak  // the clients with a failure in failureMemory
-	broken  map[uint64]*BrokenPage // those of pages whose last answer was a server error, by timingKey
+	pages   map[uint64]page       // those that have worked, by key
+	clients map[netip.Addr]counts // since the last report
+	failing map[netip.Addr]streak // the clients with a failure in failureMemory
+	series  map[uint64]*series    // those of pages whose last answer was a server error, by timingKey
+	// watched has the pages that the swarm knows as broken, by sharedKey. The value is true if the page works again.
+	watched  map[string]bool
+	reported time.Time // see Watch
 }
 
 type page struct {
@@ -70,6 +86,7 @@ type page struct {
 	slowest time.Duration // shrinks with each faster answer
 	worked  time.Time     // for a client without failures
 	served  bool          // it has given a complete answer that was no redirect and no error
+	clients recentClients
 }
 
 type counts struct {
@@ -88,22 +105,14 @@ type streak struct {
 func NewTally() *Tally {
 	return &Tally{
 		seed: maphash.MakeSeed(), waiting: map[*Request]struct{}{}, pages: map[uint64]page{},
-		clients: map[netip.Addr]counts{}, failing: map[netip.Addr]streak{}, broken: map[uint64]*BrokenPage{},
+		clients: map[netip.Addr]counts{}, failing: map[netip.Addr]streak{}, series: map[uint64]*series{},
 	}
 }
 
-func (t *Tally) key(r *Request) uint64 {
-	return maphash.Comparable(t.seed, [...]string{r.Method, r.Host, r.Path, r.Query})
-}
+func (t *Tally) key(r *Request) uint64 { return maphash.Comparable(t.seed, r.url()) }
 
 // timingKey is like key, but the same for paths that differ only in an id at their end.
-func (t *Tally) timingKey(r *Request) uint64 {
-	dir, last := path.Split(strings.TrimSuffix(r.Path, "/"))
-	if !strings.ContainsAny(last, "0123456789") {
-		return t.key(r)
-	}
-	return maphash.Comparable(t.seed, [...]string{r.Method, r.Host, dir, r.Query, "id"})
-}
+func (t *Tally) timingKey(r *Request) uint64 { return maphash.Comparable(t.seed, r.page()) }
 
 // Expect notes that r waits for the header of its response. Answer, Abandon or Forget must follow. A request that may
 // take any time, such as an upload, needs only Answer.
@@ -138,12 +147,14 @@ func (t *Tally) Answer(r *Request, status int, now time.Time) {
 	defer t.mu.Unlock()
 	delete(t.waiting, r)
 	p, known := t.pages[key]
+	watched := t.watchAnswer(r, status)
 	if status >= http.StatusInternalServerError {
-		t.fail(r, r.isRoot() || known && r.reads(), now)
-		t.noteError(r, timingKey, status, now)
+		hasWorked := known || watched
+		t.fail(r, r.isRoot() || hasWorked && r.reads(), now)
+		t.noteError(r, status, watched, now)
 		return
 	}
-	delete(t.broken, timingKey)
+	delete(t.series, timingKey)
 	c := t.clients[client]
 	if c.good++; status < http.StatusMultipleChoices || status == http.StatusNotModified {
 		c.served, p.served = c.served+1, true
@@ -169,6 +180,9 @@ func (t *Tally) Answer(r *Request, status int, now time.Time) {
 		decay = p.slowest / 4
 	}
 	p.answers, p.slowest = min(p.answers+1, quickAnswers), max(p.slowest-decay, now.Sub(r.Sent))
+	if status < http.StatusBadRequest {
+		p.clients.add(t.clientHash(r), now)
+	}
 	put(t.pages, timingKey, p)
 }
 

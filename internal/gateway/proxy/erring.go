@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"fmt"
 	"net/http"
 	"slices"
 	"time"
@@ -27,14 +26,9 @@ func (x *exchange) count(b *backend, status int, at time.Time) {
 	}
 }
 
-// findErring returns the pages that fail for all clients, and the tasks that fail while others do not.
+// findErring returns the tasks that fail while others do not.
 func (g *Gateway) findErring() (found []feed.Outage) {
 	t := g.table.Load()
-	for _, s := range t.services {
-		if page := s.tally.Broken(time.Now()); page != nil {
-			found = append(found, feed.Outage{Service: s.id, Task: page.Task, Erring: true, Page: page.Name, Check: fmt.Sprint("status ", page.Status)})
-		}
-	}
 	answersWithoutErrors := func(b *backend) bool { return b.works() && b.errors.Load() <= -erringAnswers }
 	for target, p := range t.pools {
 		backends := p.members.Load().backends

@@ -9,30 +9,66 @@ import (
 	"github.com/skep-dev/skep/internal/limit/poll"
 )
 
-const requestsInterval = 10 * time.Second
-
-// reportRequests tells the leader about the requests that have ended, until ctx ends. An idle gateway sends nothing.
+// reportRequests tells the leader about the requests that have ended, until ctx ends. An idle gateway reports too, so
+// that the leader can tell it from one that is silent.
 func (g *Gateway) reportRequests(ctx context.Context) {
 	if g.config.Leader == nil {
 		return
 	}
 
-	for poll.Sleep(ctx, requestsInterval) == nil {
-		g.sendRequestReports(context.WithoutCancel(ctx))
+	var dropped uint32
+	for ended := false; !ended; {
+		ended = poll.Sleep(ctx, feed.ReportInterval) != nil // the last round has the requests that the drain has cut
+
+		if err := g.sendRequestReports(context.WithoutCancel(ctx), dropped); err != nil {
+			g.log.Debug("requests not reported", "err", err)
+			dropped++
+			continue
+		}
+		dropped = 0
 	}
-	g.sendRequestReports(context.WithoutCancel(ctx)) // has the requests that the drain has cut
 }
 
-func (g *Gateway) sendRequestReports(ctx context.Context) {
-	for _, report := range g.requestReports() {
+// sendRequestReports sends one round of reports. After an error it drops their counts, since a backlog would look like
+// a peak. dropped is the number of such rounds before this one.
+func (g *Gateway) sendRequestReports(ctx context.Context, dropped uint32) error {
+	now, services := time.Now(), g.table.Load().services
+
+	reports := g.requestReports()
+	if pages := pageResults(services, now); len(pages) > 0 || len(reports) == 0 { // the others may be full
+		reports = append(reports, feed.RequestReport{ID: rand.Uint64(), Pages: pages})
+	}
+	reports[0].Dropped = dropped
+
+	var answer feed.RequestAnswer
+	for _, report := range reports {
+		report.Regular, answer = true, feed.RequestAnswer{}
+
 		call, cancel := context.WithTimeout(ctx, callTimeout)
-		err := g.config.Leader.Call(call, feed.CallRequests, report, nil)
+		err := g.config.Leader.Call(call, feed.CallRequests, report, &answer)
 		cancel()
-		if err != nil { // the rest is dropped too: a backlog would look like a peak
-			g.log.Debug("requests not reported", "err", err)
-			return
+		if err != nil {
+			return err
 		}
 	}
+
+	for _, s := range services {
+		s.tally.Watch(answer.Broken[s.id], now)
+	}
+
+	return nil
+}
+
+// pageResults returns the news of the pages of services, as far as they fit into a report.
+func pageResults(services []*service, now time.Time) (all []feed.PageResult) {
+	for _, s := range services {
+		for _, page := range s.tally.Pages(now) {
+			page.Service = s.id
+			all = append(all, page)
+		}
+	}
+
+	return all[:min(len(all), feed.MaxReportedPages)]
 }
 
 // requestReports returns the requests that have ended since its last call.

@@ -22,8 +22,8 @@ type Outage struct {
 	Auth bool `json:",omitempty"`
 	// Hung means that only Task fails: it answers no request, and the others get its share. Port is then zero.
 	Hung bool `json:",omitempty"`
-	// Erring means that Task answers with the server error in Check, and Port is zero. If Page is set, it has worked
-	// before and now fails for all clients. Otherwise only Task fails, on all pages.
+	// Erring means that Task answers with the server error in Check, and Port is zero. Only Task fails, on all pages.
+	// A gateway of 1.4 may set Page instead, which then means the same as a PageResult.
 	Erring bool   `json:",omitempty"`
 	Page   string `json:",omitempty"`
 }

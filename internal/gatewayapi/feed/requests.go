@@ -1,7 +1,13 @@
 package feed
 
-// CallRequests is the call of the Leader by which a gateway sends a RequestReport.
-const CallRequests = "requests"
+import "time"
+
+// CallRequests is the call of the Leader by which a gateway sends a RequestReport in each ReportInterval, also if it is
+// idle. The answer is a RequestAnswer.
+const (
+	CallRequests   = "requests"
+	ReportInterval = 10 * time.Second
+)
 
 // MaxReported is the maximum number of services in a RequestReport.
 const MaxReported = 200
@@ -10,6 +16,37 @@ const MaxReported = 200
 type RequestReport struct {
 	ID       uint64 // random, so that the leader counts a repeated call once
 	Services map[string]Requests
+	// Pages has the news of pages, of which there are at most MaxReportedPages.
+	Pages []PageResult `json:",omitempty"`
+	// Dropped is how many rounds of reports the leader has not taken since the last that it has.
+	Dropped uint32 `json:",omitempty"`
+	// Regular is set by the gateways that also report while they are idle, which those of 1.4 do not.
+	Regular bool `json:",omitempty"`
+}
+
+// RequestAnswer is the answer to a RequestReport.
+type RequestAnswer struct {
+	// Broken has the keys of the pages that the swarm knows as broken, by the id of their service.
+	Broken map[string][]string `json:",omitempty"`
+}
+
+// MaxBrokenPages is the maximum number of pages of one service in a RequestReport and in a RequestAnswer, and
+// MaxReportedPages that of all pages in a RequestReport.
+const (
+	MaxBrokenPages   = 8
+	MaxReportedPages = 40
+)
+
+// PageResult says that a page has worked and now fails for all its clients, or that a broken one works again.
+type PageResult struct {
+	Service string // its id
+	// Key identifies the page in all gateways.
+	Key string
+	// Works means that the last answer was good. The other fields are then zero.
+	Works bool `json:",omitempty"`
+	// Name has the method and the pattern of the path. Task has given the last error, with Status.
+	Name, Task string `json:",omitempty"`
+	Status     int    `json:",omitempty"`
 }
 
 // DurationBounds are the upper bounds of the histogram of durations, in seconds. Gateways and leaders of different

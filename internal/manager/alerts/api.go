@@ -48,16 +48,18 @@ func (a *API) Alerts(ctx context.Context) (skepapi.AlertList, error) {
 
 func (a *API) alerts(context.Context, none) (skepapi.AlertList, error) {
 	now, v := time.Now(), a.calls.Store.View()
-	return notify.List(now, v, a.source.List(now, v)), nil
+	return notify.List(now, v, a.source.List(now, v), a.source.Gaps(v)), nil
 }
 
-// Problems lists what is wrong with the swarm. Without a leader, it lists that and what this manager knows.
+// Problems lists what is wrong with the swarm, and then what is unknown. Without a leader, it lists that and what this
+// manager knows.
 func (a *API) Problems(ctx context.Context) ([]skepapi.ProblemStatus, error) {
 	return calls.Ask(ctx, a.calls, "problems", none{}, a.problems)
 }
 
 func (a *API) problems(context.Context, none) ([]skepapi.ProblemStatus, error) {
-	return a.source.List(time.Now(), a.calls.Store.View()), nil
+	now, v := time.Now(), a.calls.Store.View()
+	return append(a.source.List(now, v), a.source.Unknown(now, v)...), nil
 }
 
 // Timeline lists what has happened, the oldest first. It also answers without a leader.

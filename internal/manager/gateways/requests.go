@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -26,6 +27,8 @@ type requests struct {
 	sites      map[string]*Site    // by service id
 	lastReport map[string]uint64   // its ID, by node
 	lastPrune  time.Time           // the minute of the last pruning
+
+	coverage coverage // has a lock of its own
 }
 
 type minute struct {
@@ -34,16 +37,34 @@ type minute struct {
 }
 
 func (a *API) registerRequests(t *calls.Table) {
-	calls.Register(t, nodeapi.GatewayCalls+feed.CallRequests, calls.LeaderOnly,
-		func(_ context.Context, call nodeapi.GatewayCall[feed.RequestReport]) (none, error) {
-			err := a.requests.add(a.calls.Store.View(), call.Node, call.Body, time.Now())
-			for _, counts := range call.Body.Services {
-				if counts.Failed > 0 {
-					a.signal()
-				}
-			}
-			return none{}, err
-		})
+	calls.Register(t, nodeapi.GatewayCalls+feed.CallRequests, calls.LeaderOnly, a.takeReport)
+}
+
+func (a *API) takeReport(
+	ctx context.Context, call nodeapi.GatewayCall[feed.RequestReport],
+) (feed.RequestAnswer, error) {
+	report, now := call.Body, time.Now()
+	if len(report.Pages) > feed.MaxReportedPages {
+		return feed.RequestAnswer{}, errs.Invalidf("a gateway may report at most %d pages", feed.MaxReportedPages)
+	}
+	if err := a.requests.add(a.calls.Store.View(), call.Node, report, now); err != nil {
+		return feed.RequestAnswer{}, err
+	}
+
+	a.requests.coverage.addReport(call.Node, report, now)
+	for _, counts := range report.Services {
+		if counts.Failed > 0 {
+			a.signal()
+		}
+	}
+
+	answer, changes := a.requests.updatePages(a.calls.Store.View(), report.Pages, now)
+	if len(changes) == 0 {
+		return answer, nil
+	}
+
+	defer a.signal()
+	return answer, a.raft.Propose(ctx, changes...) // after an error, the gateway repeats its news of pages
 }
 
 // add counts a report for the present minute. It skips services without routes.
@@ -137,19 +158,34 @@ func (r *requests) of(service string, now time.Time) *skepapi.ServiceRequests {
 }
 
 // Counts returns the requests of a service that gateways have reported after from and not after to, each up to ten
-// seconds after it ended. Only the leader knows any, for skepapi.RequestHistory.
+// seconds after it ended. Only the leader knows any, for skepapi.RequestHistory. If reports of that period are missing,
+// the result is Incomplete.
 func (a *API) Counts(serviceID string, from, to time.Time) cluster.RequestCounts {
+	incomplete := a.lacksReports(serviceID, period{from, to})
+
 	a.requests.mu.Lock()
 	defer a.requests.mu.Unlock()
-	return cmp.Or(a.requests.sites[serviceID], &Site{}).Counts(from, to)
+	counts := cmp.Or(a.requests.sites[serviceID], &Site{}).Counts(from, to)
+	counts.Incomplete = incomplete
+
+	return counts
 }
 
-// Baseline returns the requests of a service with which those after a deploy are compared; see Site.Baseline.
+// Baseline returns the requests of a service with which those after a deploy are compared; see Site.Baseline. If
+// reports of that hour are missing, the result is Incomplete.
 func (a *API) Baseline(serviceID string, deploy time.Time) cluster.RequestCounts {
+	incomplete := a.lacksReports(serviceID, period{deploy.Add(-skepapi.RequestHistory), deploy})
+
 	a.requests.mu.Lock()
 	defer a.requests.mu.Unlock()
+	counts := cmp.Or(a.requests.sites[serviceID], &Site{}).Baseline(deploy)
+	counts.Incomplete = incomplete
 
-	return cmp.Or(a.requests.sites[serviceID], &Site{}).Baseline(deploy)
+	return counts
+}
+
+func (a *API) lacksReports(serviceID string, p period) bool {
+	return !a.raft.IsLeader() || a.requests.coverage.lacks(a.calls.Store.View(), serviceID, p, time.Now())
 }
 
 // failure says how the requests of a service fail, or returns "". alerted is what an open alert says, which holds for a new
@@ -157,16 +193,19 @@ func (a *API) Baseline(serviceID string, deploy time.Time) cluster.RequestCounts
 func (r *requests) failure(v store.View, s *cluster.Service, alerted string, now time.Time) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	site := cmp.Or(r.sites[s.ID], &Site{})
-	if c, failing := site.Failing(now); failing && repaired(v, s, site, now) {
-		return ""
-	} else if failing {
-		return fmt.Sprintf("%d%% of its recent requests got a status of 5xx or no answer", 100*c.Failed/c.Requests)
+	site, page := cmp.Or(r.sites[s.ID], &Site{}), pageFailure(v, s)
+
+	c, failing := site.Failing(now)
+	if failing && !repaired(v, s, site, now) {
+		share := fmt.Sprintf("%d%% of its recent requests got a status of 5xx or no answer", 100*c.Failed/c.Requests)
+		return strings.TrimSuffix(share+"; "+page, "; ")
 	}
-	if slices.ContainsFunc(site.samples, sample.hasGood) {
-		return ""
+
+	if failing || slices.ContainsFunc(site.samples, sample.hasGood) {
+		return page
 	}
-	return alerted
+
+	return cmp.Or(page, alerted)
 }
 
 // repaired reports whether a deploy has changed a service and found that it serves, and no request has failed since. A quiet
@@ -190,6 +229,8 @@ func (r *requests) excuse(service string, now time.Time) {
 }
 
 func (r *requests) forgetSites() {
+	r.coverage.forget()
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	clear(r.sites)

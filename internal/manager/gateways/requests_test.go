@@ -2,7 +2,6 @@ package gateways
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -108,21 +107,5 @@ func TestADeployThatServesEndsTheFailureOfAQuietSite(t *testing.T) {
 	}
 	if site.Add(at(8), cluster.RequestCounts{Requests: 1, Failed: 1}); !fails() {
 		t.Error("a failure after the deploy is ignored")
-	}
-}
-
-func TestAnOutageThatIsOverIsNoBaseline(t *testing.T) {
-	// Each letter is ten seconds with ten requests, of which none (.) or all (x) fail.
-	for history, failed := range map[string]uint64{"..xxxxxxxx..": 0, "..x...xx....": 30, "......xxxxxx": 60} {
-		var site Site
-		now := time.Unix(0, 0)
-		for _, letter := range history {
-			now = now.Add(10 * time.Second)
-			site.Add(now, cluster.RequestCounts{Requests: 10, Failed: map[rune]uint64{'x': 10}[letter]})
-		}
-
-		if got := site.Baseline(now); got.Failed != failed || got.Requests-got.Failed != uint64(10*strings.Count(history, ".")) {
-			t.Errorf("%s: %+v, want %d failed", history, got, failed)
-		}
 	}
 }

@@ -46,6 +46,7 @@ func (c check) published() bool { return c.Kind == feed.CheckPublished || c.Kind
 // checks records the results of a node, as far as it was asked for them, and returns its next checks.
 func (a *API) checks(ctx context.Context, call nodeapi.GatewayCall[[]feed.Check]) (next []feed.Check, err error) {
 	v, report := a.calls.Store.View(), checkReport{at: time.Now()}
+	a.requests.coverage.addChecks(call.Node, report.at)
 	for _, c := range checksOf(v, call.Node) {
 		next = append(next, c.Check)
 		if i := slices.IndexFunc(call.Body, func(r feed.Check) bool { return r.Task == c.Task && r.Addr == c.Addr && r.Kind == c.Kind }); i >= 0 {

@@ -1,7 +1,6 @@
 package gateways
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -14,6 +13,8 @@ type Site struct {
 	samples  []sample // the oldest first
 	lastGood time.Time
 	excused  time.Time // failures until then have a cause that is gone
+	// pageRecovered is when a broken page last worked again.
+	pageRecovered time.Time
 	// The last series of doubtful failures, and whether the site had steady good answers until it began.
 	firstDoubt, lastDoubt time.Time
 	wasSteady             bool
@@ -82,35 +83,6 @@ func (s *Site) Counts(from, to time.Time) (sum cluster.RequestCounts) {
 			sum.Add(x.RequestCounts)
 		}
 	}
-	return sum
-}
-
-// Baseline adds up the reports of the skepapi.RequestHistory before a deploy. It skips the outages that were over by then,
-// since a broken version would look no worse than such an hour.
-func (s *Site) Baseline(deploy time.Time) (sum cluster.RequestCounts) {
-	var bad cluster.RequestCounts // of the latest series of samples that fail
-	var first, last time.Time
-
-	for _, x := range s.samples {
-		if !x.at.After(deploy.Add(-skepapi.RequestHistory)) || x.at.After(deploy) {
-			continue
-		}
-
-		if 100*x.Failed >= failingPercent*x.Requests {
-			first, last = cmp.Or(first, x.at), x.at
-			bad.Add(x.RequestCounts)
-			continue
-		}
-
-		if wasOutage := last.Sub(first) >= windowTime && bad.Failed >= minFailures; !wasOutage {
-			sum.Add(bad)
-		}
-		sum.Add(x.RequestCounts)
-		bad = cluster.RequestCounts{}
-		first, last = time.Time{}, time.Time{}
-	}
-
-	sum.Add(bad)
 	return sum
 }
 

@@ -24,6 +24,7 @@ const (
 	visitEvery, frequentVisitEvery = 28 * time.Second, 8 * time.Second
 	visitsAtOnce                   = 8 // by one node
 	failedVisits                   = 2 // in a row, for a site to fail
+	lostVisits                     = 2 // in a row without a result, for its state to be unknown
 	// A page that came within quickVisit fails if it takes slowVisit.
 	quickVisit, slowVisit = time.Second, 5 * time.Second
 )
@@ -43,6 +44,28 @@ type siteVisits struct {
 	since    time.Time       // of the first of them
 	reason   string          // of the last
 	last     Answer          // of a task with visitors; zero if there is none
+	// pending is the number of visits that were assigned since the last result, and pendingSince the time of the first.
+	pending      int
+	pendingSince time.Time
+}
+
+// begin records that a node is to visit the site.
+func (site *siteVisits) begin(node string, now time.Time) {
+	site.assigned, site.visitors[node] = now, true
+
+	if site.pending == 0 {
+		site.pendingSince = now
+	}
+	site.pending++
+}
+
+// progress returns whether a visit has shown the state of a site, and how many had no result since which time.
+func (x *visits) progress(serviceID string) (answered bool, lost int, since time.Time) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+
+	site := x.of(serviceID)
+	return site.answered || site.failures >= failedVisits, max(site.pending-1, 0), site.pendingSince // one is under way
 }
 
 // due reports whether the site of a service has waited long enough for its next visit.
@@ -115,7 +138,8 @@ func visitOf(v store.View, service, location string, n *cluster.Node, reached []
 }
 
 // assign returns the visits that a node should make now, for the sites that have waited longest. They go to the gateways of
-// its peers or, without peers, to its own; reached has the published addresses that the node can connect to.
+// its peers. Without peers, and after a visit without a result, they go to its own. reached has the published addresses
+// that the node can connect to.
 func (x *visits) assign(v store.View, node string, reached []cluster.NodeAddr, now time.Time) (checks []feed.Check) {
 	if v.Node(node) == nil || v.Gateway() == nil {
 		return nil
@@ -137,8 +161,14 @@ func (x *visits) assign(v store.View, node string, reached []cluster.NodeAddr, n
 	for _, id := range due {
 		// A service without a task has a problem of its own.
 		if location := urlOf(v, v.Service(id)); location != "" && len(backends(v, v.Service(id))) > 0 {
-			x.byService[id].assigned, x.byService[id].visitors[node] = now, true
-			if checks = append(checks, visitOf(v, id, location, targets[rand.N(len(targets))], reached)); len(checks) == visitsAtOnce {
+			site, target := x.byService[id], targets[rand.N(len(targets))]
+			if site.pending > 0 { // a firewall may shut out other nodes
+				target = v.Node(node)
+			}
+			site.begin(node, now)
+
+			checks = append(checks, visitOf(v, id, location, target, reached))
+			if len(checks) == visitsAtOnce {
 				break
 			}
 		}
@@ -161,6 +191,7 @@ func (a *API) recordVisits(v store.View, node string, results []feed.Check, now 
 		if c.Kind != feed.CheckSite || site == nil || !site.visitors[node] || c.Visit.End == feed.VisitUnreachable || c.URL != urlOf(v, v.Service(c.Task)) {
 			continue
 		}
+		site.pending = 0
 		if c.Visit.End != feed.VisitRefused {
 			site.last = Answer{URL: c.URL, Visit: c.Visit}
 		}
@@ -168,7 +199,7 @@ func (a *API) recordVisits(v store.View, node string, results []feed.Check, now 
 		good := goodVisit(v, c.Task, c.URL)
 		regression := compare(good, c.Visit)
 		if regression == "" {
-			site.answered = site.answered || good != nil
+			site.answered = site.answered || good != nil || isPage(c.Visit)
 			if site.failures > 0 {
 				a.signal()
 			}
@@ -272,10 +303,17 @@ func (x *visits) forget() {
 	x.byService = nil
 }
 
-// acceptFailures forgets the good visits of the failing sites with the host names, and returns those names.
+// acceptFailures forgets the good visits and broken pages of the failing sites with the host names, and returns
+// those names.
 // If rights is nil, the client has all rights.
 func (a *API) acceptFailures(ctx context.Context, hosts []string, rights *cluster.ClientRights) (accepted []string, err error) {
 	v := a.calls.Store.View()
+	changes, accepted := forgetPages(v, hosts, rights)
+	if len(changes) > 0 {
+		err = a.raft.Propose(ctx, changes...)
+		a.signal()
+	}
+
 	for _, good := range store.GoodVisits.List(v) {
 		s := v.Service(good.ID)
 		if s == nil || !slices.Contains(hosts, hostOf(good.URL)) || rights != nil && !rights.Owns(s.Spec.Labels) {
@@ -286,5 +324,7 @@ func (a *API) acceptFailures(ctx context.Context, hosts []string, rights *cluste
 			a.signal()
 		}
 	}
-	return accepted, err
+	slices.Sort(accepted)
+
+	return slices.Compact(accepted), err
 }

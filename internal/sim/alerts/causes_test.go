@@ -31,7 +31,7 @@ func TestEachConditionOfANodeIsSentUnlessTheTableSaysWhyNot(t *testing.T) {
 			w.nodeReports("b", r.Kind, r.Kind)
 			time.Sleep(r.Delay.Of(health.DefaultDelay) + time.Minute)
 			w.nodeReports("b")
-			if time.Sleep(10 * time.Minute); r.Silent != "" {
+			if time.Sleep(10*time.Minute + r.Detection); r.Silent != "" {
 				w.expect("all")
 			} else {
 				w.expect("all", both(r.Kind.Alert()+" b")...)

@@ -58,12 +58,14 @@ func simulate(t *testing.T, seed uint64, play func(*world)) {
 			w.replace(name, cluster.StateShutdown, node)
 		}
 		w.addReceiver("all")
+		w.nodeReports("a")
+		w.nodeReports("b")
 		log := slog.New(slog.DiscardHandler)
 		board := health.New(log)
 		w.source = problems.Source{Health: board, Reports: func() (map[string][]health.Condition, bool) { return w.reports.All(), true }}
 		w.calls = calls.New(w.Store, leader{swarm: w.Swarm}, nil)
 		sites := gateways.New(w.calls, leader{swarm: w.Swarm})
-		w.sites = sites
+		w.sites, w.source.Gateways = sites, sites.Gaps
 		go (&conditions.Loop{
 			Store: w.Store, Complete: func() error { return nil }, Health: board, Gateways: sites.Conditions, GatewaysChanged: sites.Changed(),
 		}).Run(t.Context())

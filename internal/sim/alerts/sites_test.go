@@ -37,7 +37,10 @@ func (leader) IsLeader() bool                     { return true }
 func (leader) VerifyLeader(context.Context) error { return nil }
 
 // site is a service with a host name, as the gateway of node a sees it.
-type site struct{ *answers.Tally }
+type site struct {
+	*answers.Tally
+	task string // its id
+}
 
 func (w *world) addSite(name string, replicas uint64) site {
 	if w.View().Gateway() == nil {
@@ -53,17 +56,25 @@ func (w *world) addSite(name string, replicas uint64) site {
 		time.Sleep(5 * time.Minute) // a slow first start
 		w.Write(store.SetStatus(name, cluster.Status{State: cluster.StateRunning, Serving: true}))
 	}
-	s := site{answers.NewTally()}
+	s := site{answers.NewTally(), name}
 	w.every(10*time.Second, func(i int) {
-		if judged := s.Report(time.Now()); judged != (feed.Judged{}) {
-			report := feed.RequestReport{ID: uint64(time.Now().Unix())<<8 + uint64(name[0]), Services: map[string]feed.Requests{
-				name: {Judged: judged},
-			}}
-			w.call(feed.CallRequests, report)
+		now := time.Now()
+		report := feed.RequestReport{ID: uint64(now.Unix())<<8 + uint64(name[0]), Pages: s.Pages(now)}
+		for i := range report.Pages {
+			report.Pages[i].Service = name
 		}
-		if page := s.Broken(time.Now()); page != nil {
-			w.call(feed.CallOutages, []feed.Outage{{Service: name, Task: name, Erring: true, Page: page.Name, Check: fmt.Sprint("status ", page.Status)}})
+		if judged := s.Report(now); judged != (feed.Judged{}) {
+			report.Services = map[string]feed.Requests{name: {Judged: judged}}
 		}
+		if report.Services == nil && report.Pages == nil && len(store.BrokenPages.List(w.View())) == 0 {
+			return // saves time in long tests
+		}
+
+		var answer feed.RequestAnswer
+		if err := json.Unmarshal(w.call(feed.CallRequests, report), &answer); err != nil {
+			w.t.Error(err)
+		}
+		s.Watch(answer.Broken[name], now)
 	})
 	return s
 }
@@ -113,6 +124,7 @@ const givesUp = 0 // in place of a status
 
 func (s site) get(client int, path string, wait time.Duration, status int) {
 	r := &answers.Request{Client: netip.AddrFrom4([4]byte{192, 0, 2, byte(client)}), Method: "GET", Path: path, Sent: time.Now()}
+	r.Task = s.task
 	s.Expect(r)
 	if time.Sleep(wait); status == givesUp {
 		s.Abandon(r, time.Now())
@@ -279,6 +291,7 @@ func TestAPageThatFailsForEveryoneIsReportedWhateverItsShare(t *testing.T) {
 			}
 			s.Answer(&answers.Request{
 				Client: netip.AddrFrom4([4]byte{192, 0, 2, byte(i % 7)}), Method: "POST", Path: fmt.Sprint("/order/", i), Sent: time.Now(),
+				Task: s.task,
 			}, 200+i/60*300, time.Now())
 		}
 		if m := w.expect("all", "firing site shop")[0]; len(m.Log) == 0 ||

@@ -32,6 +32,7 @@ func (n *Node) Problems(ctx context.Context) (all []skepapi.ProblemStatus) {
 	for _, p := range mgr.swarmProblems(ctx) {
 		switch kind := health.Kind(p.Condition); {
 		case kind == health.NoLeader, kind == health.NodeDown && unreachable[p.Name] != "": // this host has its own condition
+		case kind == health.Unknown: // it is no warning
 		case kind.Rule().Scope.OfHost() && (p.NodeID == m.id.Peer().NodeID || p.Severity == skepapi.SeverityNote):
 		default:
 			all = append(all, p)
@@ -55,8 +56,9 @@ func (mgr *manager) swarmProblems(ctx context.Context) []skepapi.ProblemStatus {
 func (mgr *manager) problems() problems.Source {
 	return problems.Source{
 		NodeID: mgr.m.id.Peer().NodeID, Hostname: mgr.sender.Manager, Health: mgr.m.cfg.Health,
-		Reports: func() (map[string][]health.Condition, bool) { return mgr.server.Conditions(), mgr.raft.IsLeader() },
-		Answers: func(id string) bool { return slices.Contains(mgr.m.gossip.Alive(), id) },
+		Reports:  func() (map[string][]health.Condition, bool) { return mgr.server.Conditions(), mgr.raft.IsLeader() },
+		Gateways: mgr.gateways.Gaps,
+		Answers:  func(id string) bool { return slices.Contains(mgr.m.gossip.Alive(), id) },
 	}
 }
 

@@ -41,11 +41,12 @@ type Board struct {
 	changed chan struct{} // capacity 1
 	mu      sync.Mutex
 	all     map[key]Condition
+	gaps    map[string]Gap // by the name of the check
 }
 
 // New returns an empty Board.
 func New(log *slog.Logger) *Board {
-	return &Board{log: log, changed: make(chan struct{}, 1), all: map[key]Condition{}}
+	return &Board{log: log, changed: make(chan struct{}, 1), all: map[key]Condition{}, gaps: map[string]Gap{}}
 }
 
 // Changed signals that a condition was set or cleared. There must be only one reader.

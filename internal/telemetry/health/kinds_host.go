@@ -1,5 +1,7 @@
 package health
 
+import "time"
+
 // The kinds about one host. Each comment gives About; then Detail.
 const (
 	DiskFilling     Kind = "disk-filling"     // a directory; cluster.DiskState.Warning
@@ -151,14 +153,14 @@ var hostRules = []Rule{
 		text: "the kernel has killed %[2]s",
 	},
 	{
-		Kind: MemoryShort, Scope: Host,
+		Kind: MemoryShort, Scope: Host, Detection: 90 * time.Second,
 		Title:  "Node NAME is short of memory",
 		When:   "For a minute, less than a tenth of it and less than 512 MiB is available.",
 		Remedy: "See 'skep timeline --usage'. Limit the memory of a service that grows, or add memory or a server.",
 		text:   "%[1]s is short: %[2]s",
 	},
 	{
-		Kind: CPUShort, Scope: Host,
+		Kind: CPUShort, Scope: Host, Detection: 11 * time.Minute,
 		Title:  "Node NAME is short of CPU time",
 		When:   "For ten minutes, 90 % of it is used, and 40 % by containers.",
 		Remedy: "See 'skep timeline --usage'. Limit the CPUs of a service that can wait, or add processors or a server.",

@@ -27,6 +27,8 @@ const (
 	AccessExpires      Kind = "access-expires"      // an access; when it ends
 	SwarmPlugin        Kind = "swarm-plugin"        // a managed plugin; the nodes
 	ImageCopy          Kind = "image-copy"          // an image that no registry has; why it has no copy
+	Unknown            Kind = "unknown"             // Gap.Subject; Gap.Reason
+	Unchecked          Kind = "unchecked"           // the same, of a gap that is overdue
 )
 
 var swarmRules = []Rule{
@@ -185,6 +187,20 @@ var swarmRules = []Rule{
 		Title:  "Only one node has the image NAME",
 		Silent: "Its services run. A full disk or a lost node is sent.",
 		text:   "only one node has the image %[1]s, so it is lost with that node: %[2]s",
+	},
+	{
+		Kind: Unknown, Scope: Swarm, Public: true,
+		Title:  "The state of NAME is unknown",
+		Silent: "It passes, or `node` or `unchecked` is sent. Until then, `skep status` exits with 1.",
+		text:   "the state of %[1]s: %[2]s",
+	},
+	{
+		Kind: Unchecked, Scope: Swarm, Check: "swarm", Public: true,
+		Causes: []Kind{NodeDown, Gateway},
+		Title:  "skep cannot check NAME",
+		When:   "For two minutes, a gateway has not reported, or the checks of a site have had no result.",
+		Remedy: "See 'skep gateway status'. 'skep gateway update' replaces the gateways.",
+		text:   "the state of %[1]s is unknown: %[2]s",
 	},
 }
 

@@ -52,12 +52,11 @@ func (r *Reports) Put(node string, report []Condition, now time.Time) {
 	if r.byNode == nil {
 		r.byNode = map[string][]Condition{}
 	}
-	if r.byNode[node] = report; len(report) == 0 {
-		delete(r.byNode, node)
-	}
+	r.byNode[node] = report
 }
 
-// All returns the reports by node id. The caller must not change the conditions.
+// All returns the reports by node id. A node that has reported no condition has an empty entry, and one that has not
+// reported has none. The caller must not change the conditions.
 func (r *Reports) All() map[string][]Condition {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -31,6 +31,9 @@ type Rule struct {
 	// Delay is how long the problem must last before it is sent. It is at least MinDelay.
 	Delay    Delay
 	MinDelay time.Duration
+	// Detection is how long a daemon that has just started needs to find the problem. It must be gone for at least that
+	// long to count as resolved.
+	Detection time.Duration
 	// Causes are the kinds that can explain this one, the most likely first.
 	Causes []Kind
 

@@ -25,6 +25,7 @@ import (
 const (
 	maxRows      = 3
 	maxIncidents = 5
+	maxUnknown   = 8
 	maxRisks     = 2 // of a kind
 )
 
@@ -79,7 +80,9 @@ func (p printer) report(r report) {
 	if r.Moved != "" && len(r.Unreached) == 0 { // otherwise it is in their advice
 		p.line("Note: %s", r.Moved)
 	}
-	notes := problems.Filter(func(n *skepapi.ProblemStatus) bool { return n.Severity == skepapi.SeverityNote })
+	notes := problems.Filter(func(n *skepapi.ProblemStatus) bool {
+		return n.Severity == skepapi.SeverityNote && n.Condition != string(health.Unknown) // those are in r.Unknown
+	})
 	printFirst(p, notes.List, maxRows, "      ", func(n skepapi.ProblemStatus) {
 		p.line("Note: %s", n.Title)
 		if kind := health.Kind(n.Condition); p.all || slices.Contains([]health.Kind{health.Writes, health.Maintenance, health.Deploy, health.Nightly}, kind) {
@@ -95,9 +98,7 @@ func (p printer) report(r report) {
 	if r.LastDay != "" {
 		p.line("Note: In the last day, %s. See: skep timeline", r.LastDay)
 	}
-	for _, text := range r.Unknown {
-		p.line("Unknown: %s", text)
-	}
+	printFirst(p, r.Unknown, maxUnknown, "         ", func(text string) { p.line("Unknown: %s", text) })
 	if n := len(r.unready); n > maxRows && !p.all {
 		r.unready = append(r.unready[:maxRows:maxRows], fmt.Sprintf("and %d more", n-maxRows))
 	}

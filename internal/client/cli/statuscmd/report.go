@@ -105,7 +105,11 @@ func fetch(ctx context.Context, api client.APIClient) (*answers, error) {
 		defer time.AfterFunc(detailTime, cancel).Stop()
 	}
 	group.Wait()
-	a.tasks = oneShotTasks(ctx, api, a.services)
+
+	var errTasks error
+	if a.tasks, errTasks = oneShotTasks(ctx, api, a.services); errTasks != nil {
+		a.failures = append(a.failures, "tasks: "+errTasks.Error())
+	}
 	for i, failure := range failures {
 		if errdefs.IsCanceled(failure) || errdefs.IsDeadlineExceeded(failure) {
 			a.failures = append(a.failures, requests[i].name+": no answer in time")
@@ -118,16 +122,18 @@ func fetch(ctx context.Context, api client.APIClient) (*answers, error) {
 
 // oneShotTasks returns, by service id, the tasks of the services that lack tasks and do not always restart them. Such a
 // service is healthy if its tasks have completed.
-func oneShotTasks(ctx context.Context, api client.APIClient, services []swarm.Service) map[string][]swarm.Task {
+func oneShotTasks(
+	ctx context.Context, api client.APIClient, services []swarm.Service,
+) (map[string][]swarm.Task, error) {
 	filter := overview.TaskFilter(slices.DeleteFunc(slices.Clone(services), func(s swarm.Service) bool {
 		p := s.Spec.TaskTemplate.RestartPolicy
 		return s.JobStatus != nil || p == nil || p.Condition == "" || p.Condition == swarm.RestartPolicyConditionAny
 	}))
 	if filter == nil {
-		return nil
+		return nil, nil
 	}
-	tasks, _ := api.TaskList(ctx, client.TaskListOptions{Filters: filter}) // after an error, they are shown as overview.Busy
-	return overview.ByService(tasks.Items)
+	tasks, err := api.TaskList(ctx, client.TaskListOptions{Filters: filter})
+	return overview.ByService(tasks.Items), err
 }
 
 func (a *answers) leaderless() bool { return a.problems.OfKind(health.NoLeader).Wrong() }
@@ -149,6 +155,7 @@ func (a *answers) report(now time.Time) report {
 	}
 	for _, n := range a.nodes {
 		node := overview.NodeOf(n, a.problems)
+		node.Mark = unlessUnknown(node.Mark, a.problems.OfNode(n.ID))
 		r.Nodes = append(r.Nodes, item{Name: node.Name, State: node.Mark, Detail: node.Role + ", " + node.Word})
 	}
 	r.Stacks, r.Services = a.stackItems()
@@ -163,6 +170,9 @@ func (a *answers) report(now time.Time) report {
 	}
 	if a.leaderless() {
 		r.Unknown = append(r.Unknown, "the present state: without a leader, this manager shows what it knew last")
+	}
+	for _, p := range a.problems.OfKind(health.Unknown).List {
+		r.Unknown = append(r.Unknown, p.Warning)
 	}
 	if a.problems.Wrong() {
 		r.State = overview.Bad
@@ -190,6 +200,16 @@ func (a *answers) costs() string {
 // states returns the states of items, those that need a look first.
 func states() []overview.Mark {
 	return []overview.Mark{overview.Bad, overview.Busy, unknown, overview.Good, overview.Off}
+}
+
+// unlessUnknown returns the state of an item, or unknown if that is good only for lack of a result. own are the item's
+// problems.
+func unlessUnknown(state overview.Mark, own overview.Problems) overview.Mark {
+	if state == overview.Good && len(own.OfKind(health.Unknown, health.Unchecked).List) > 0 {
+		return unknown
+	}
+
+	return state
 }
 
 // markUnknown gives the state unknown to all items that are not known to be bad.
@@ -303,6 +323,7 @@ func (a *answers) siteItems() (all []item) {
 		if a.problems.OfService(s.ID, "").OfKind(health.Certificate).Wrong() {
 			site.Mark, site.Word = overview.Bad, "gets no certificate"
 		}
+		site.Mark = unlessUnknown(site.Mark, a.problems.OfService(s.ID, ""))
 		it := item{Name: s.URLs[0].URL, State: site.Mark, Detail: s.Name + ", " + site.Word}
 		if others := s.URLs[1:]; len(others) > 0 {
 			it.Detail += ", also at " + others[0].URL

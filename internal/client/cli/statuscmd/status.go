@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	dockercli "github.com/docker/cli/cli"
@@ -19,13 +20,17 @@ import (
 	"github.com/skep-dev/skep/internal/client/display"
 	"github.com/skep-dev/skep/internal/client/exitcode"
 	"github.com/skep-dev/skep/internal/client/overview"
+	"github.com/skep-dev/skep/internal/limit/poll"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 const (
 	answerTime = 20 * time.Second
 	detailTime = 2 * time.Second // for an answer that a command can do without
+	// resultTime is how long a new leader needs to hear from all nodes, and to check a few sites.
+	resultTime = 40 * time.Second
 )
 
 // Command returns `skep status`.
@@ -45,7 +50,7 @@ The exit code is 0 if nothing is wrong, 2 if something is, and 1 if the command 
 	all := cmd.Flags().BoolP("all", "a", false, "List everything instead of summing up long lists")
 	asJSON := display.FormatFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		a, err := fetch(cmd.Context(), docker.Client())
+		a, err := fetchResults(cmd.Context(), docker)
 		if err != nil {
 			return explainNoAnswer(cmd.Context(), docker, err)
 		}
@@ -65,6 +70,34 @@ The exit code is 0 if nothing is wrong, 2 if something is, and 1 if the command 
 		return nil
 	}
 	return cmd
+}
+
+// fetchResults is fetch, but waits while nothing is wrong and the result of a check is still to come.
+func fetchResults(ctx context.Context, docker command.Cli) (*answers, error) {
+	a, err := fetch(ctx, docker.Client())
+	if err != nil || !awaitsResults(a.problems) {
+		return a, err
+	}
+
+	fmt.Fprintln(docker.Err(), "Waiting for the results of the swarm's checks...")
+	for end := time.Now().Add(resultTime); time.Now().Before(end); {
+		if err := poll.Sleep(ctx, detailTime); err != nil {
+			return nil, err
+		}
+
+		all, err := Problems(ctx, docker.Client())
+		if err != nil || !awaitsResults(all) { // fetch reports the error
+			break
+		}
+	}
+
+	return fetch(ctx, docker.Client())
+}
+
+func awaitsResults(all overview.Problems) bool {
+	isRecent := func(p skepapi.ProblemStatus) bool { return time.Since(p.Since) < resultTime }
+
+	return !all.Wrong() && slices.ContainsFunc(all.OfKind(health.Unknown).List, isRecent)
 }
 
 // explainNoAnswer prints the warnings of a host that has no list of problems, and returns an error that says where to ask.

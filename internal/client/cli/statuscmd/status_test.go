@@ -83,6 +83,10 @@ func TestStatusFitsAScreenAndTellsWhatItKnows(t *testing.T) {
 		threeAddresses = `{"Enabled":true,"Services":[{"URLs":[{"URL":"https://a.test"},{"URL":"https://b.test"},{"URL":"https://c.test"}]}]}`
 		aThirdFails    = `{"Enabled":true,"Services":[{"Serving":1,"URLs":[{"URL":"https://a.test"}],"Requests":{"Recent":{"Count":30,"ServerErrors":10}}}]}`
 		runningJob     = `[{"Spec":{"Name":"job","Mode":{"ReplicatedJob":{}}},"ServiceStatus":{"RunningTasks":1,"DesiredTasks":1}}]`
+
+		unchecked = `[{"Kind":"unknown","Condition":"unknown","ServiceID":"s1","Severity":"note","Warning":"why"}]`
+		oneShot   = `[{"ID":"s","ServiceStatus":{"DesiredTasks":1},
+			"Spec":{"Mode":{"Replicated":{"Replicas":1}},"TaskTemplate":{"RestartPolicy":{"Condition":"none"}}}}]`
 	)
 	outage := `[{"Kind":"node","NodeID":"n7","Severity":"error","Reason":"a\u001b[2J\nb","Advice":"Start it."},` +
 		array(40, `{"Kind":"site","ServiceID":"s#","Severity":"error","Title":"web# fails","Cause":"node/n7"}`)[1:]
@@ -100,6 +104,8 @@ func TestStatusFitsAScreenAndTellsWhatItKnows(t *testing.T) {
 		"note":       {daemon{problems: `[{"NodeID":"n1","Severity":"note","Title":"Set"}]`}, 0, "Note: Set", "bad"},
 		"outage":     {daemon{problems: outage}, 2, "bad node7|bad https://0.test|a [2J b|Leads to: web0|37 more|Start it.|1 problem.", "\x1b"},
 		"no leader":  {daemon{problems: `[{"Kind":"no-leader","Severity":"error"}]`}, 2, "Sites unknown", " ok "},
+		"unknown":    {daemon{problems: unchecked}, 1, "Sites unknown 1 of 100|Unknown: why", "Nothing is wrong"},
+		"no tasks":   {daemon{"/services": oneShot, "/tasks": "503"}, 1, "Unknown: tasks", "No problem"},
 		"no backups": {daemon{"/skep/backups": "503"}, 1, "Unknown: backups", "none"},
 		"not skep":   {daemon{problems: ""}, 1, "the status is unknown", "Nodes"},
 		"no swarm":   {daemon{problems: "503", "/info": `{"Swarm":{"LocalNodeState":"inactive"},"Warnings":["full"]}`}, 1, "full|no swarm", "Nodes"},

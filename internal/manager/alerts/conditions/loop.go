@@ -23,6 +23,11 @@ const outagePoll = 10 * time.Second
 // standbyPoll is the same for standbys.
 const standbyPoll = 30 * time.Second
 
+var serviceKinds = health.KindsOf(health.Service)
+
+// firstPass names the gap until the loop has examined the state once.
+const firstPass = "conditions"
+
 // Loop keeps the conditions of services on a manager's board.
 type Loop struct {
 	Store *store.Store
@@ -41,6 +46,12 @@ type Loop struct {
 // Run sets and clears conditions until ctx ends.
 func (l *Loop) Run(ctx context.Context) error {
 	defer l.Health.DropServices()
+	l.Health.SetGap(firstPass, health.Gap{
+		Kinds:   health.KindsOf(health.Node, health.Service, health.Stack, health.Swarm),
+		Subject: "the services", Reason: "the leader has just started",
+	})
+	defer l.Health.ClearGap(firstPass)
+
 	wake, stop := l.Store.Watch(store.KindService, store.KindTask, store.KindNode, store.KindSecret, store.KindGatewayFile, store.KindCluster,
 		store.KindLocalVolume, store.KindTransfer, store.KindBackupTarget, store.KindBackup, store.KindReceiver, store.KindGrant, store.KindStack)
 	defer stop()
@@ -69,13 +80,14 @@ func (l *Loop) Run(ctx context.Context) error {
 // pass updates failing, which has the conditions by service id, and the board. It returns the time of the next pass.
 func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time {
 	now, v := time.Now(), l.Store.View()
+	defer l.Health.ClearGap(firstPass)
 	memo.Begin(v)
 	wakeAt := memo.Services(now, v, &reconcile.Todo{}, func(s *cluster.Service, tasks []*cluster.Task) (wakeAt time.Time) {
 		failing[s.ID], wakeAt = plan(now, v, s, tasks)
 		return wakeAt
 	})
 	byKind := map[health.Kind]map[string]string{}
-	for _, kind := range serviceKinds() {
+	for _, kind := range serviceKinds {
 		byKind[kind] = map[string]string{}
 	}
 	for id, found := range failing {
@@ -140,7 +152,7 @@ func (l *Loop) pass(memo *reconcile.Memo, failing map[string]details) time.Time 
 		l.Health.Replace(kind, found)
 	}
 	wakeAt = reconcile.Sooner(wakeAt, at)
-	for _, kind := range serviceKinds() {
+	for _, kind := range serviceKinds {
 		l.Health.Replace(kind, byKind[kind])
 	}
 	return reconcile.Sooner(wakeAt, next)
@@ -155,14 +167,4 @@ func failingReceivers(v store.View) map[string]string {
 		}
 	}
 	return found
-}
-
-// serviceKinds returns the kinds of conditions of services.
-func serviceKinds() (kinds []health.Kind) {
-	for _, r := range health.Rules() {
-		if r.Scope == health.Service {
-			kinds = append(kinds, r.Kind)
-		}
-	}
-	return kinds
 }

@@ -14,7 +14,7 @@ func failingPlugins(v store.View) map[string]string {
 	const shown = 5
 	nodes := map[string][]string{}
 	for _, n := range v.Nodes() {
-		if n.Description == nil || n.Down() {
+		if n.Description == nil || n.Departed() { // the last word of a node that is down holds
 			continue
 		}
 		for _, p := range n.Description.Engine.Plugins {

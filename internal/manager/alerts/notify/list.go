@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/alerts/problems"
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 // List returns the present problems and the stored alerts.
-func List(now time.Time, v store.View, all []skepapi.ProblemStatus) skepapi.AlertList {
+func List(now time.Time, v store.View, all []skepapi.ProblemStatus, gaps health.Gaps) skepapi.AlertList {
 	list := skepapi.AlertList{Alerts: []skepapi.AlertStatus{}, Mutes: []cluster.Mute{}}
 	present := map[string]cluster.Problem{}
 	for _, p := range all {
@@ -27,6 +28,8 @@ func List(now time.Time, v store.View, all []skepapi.ProblemStatus) skepapi.Aler
 		} else if is {
 			s.State, s.Reason = skepapi.AlertFiring, p.Reason
 			delete(present, a.Key())
+		} else if problems.Hidden(v, gaps, &a.Problem) {
+			s.State = skepapi.AlertFiring
 		}
 		if cause := store.Alerts.Get(v, a.Cause); cause != nil {
 			if s.Cause, s.CauseKind = cause.Name, cause.Kind; s.State == skepapi.AlertFiring && Muted(v, &cause.Problem, now) {

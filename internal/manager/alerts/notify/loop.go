@@ -32,8 +32,11 @@ func (l *Loop) Run(ctx context.Context) error {
 		Kinds: []store.Kind{store.KindCluster, store.KindNode, store.KindReceiver, store.KindMute},
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v := l.Store.View()
+			gaps := l.Problems.Gaps(v) // first, so that no result falls between the two calls
+			todo := p.plan(now, v, l.Problems.Find(v), gaps)
+
 			// The loop polls, since a change of a condition does not wake it.
-			return p.plan(now, v, l.Problems.Find(v)), now.Add(min(max(problems.DelayOf(v)/12, time.Second/2), 10*time.Second))
+			return todo, now.Add(min(max(problems.DelayOf(v)/12, time.Second/2), 10*time.Second))
 		},
 	}.Run(ctx)
 }

@@ -36,6 +36,13 @@ const (
 type sighting struct {
 	first, last time.Time
 	problem     problems.Found // as last seen; zero if only an earlier leader saw it
+	// hidden is when the check that would find the problem last had no result.
+	hidden time.Time
+}
+
+// goneFor returns for how long checks have shown that the problem is gone.
+func (s sighting) goneFor(now time.Time) time.Duration {
+	return min(now.Sub(s.last), now.Sub(s.hidden))
 }
 
 // planner opens and ends alerts during one term of a leader.
@@ -59,7 +66,7 @@ type pass struct {
 }
 
 // plan returns the writes that bring the alerts up to date with the present problems.
-func (p *planner) plan(now time.Time, v store.View, found []problems.Found) (todo reconcile.Todo) {
+func (p *planner) plan(now time.Time, v store.View, found []problems.Found, gaps health.Gaps) (todo reconcile.Todo) {
 	if v.Cluster() == nil || v.Recovery() != nil || v.Cluster().InDrill() {
 		return nil
 	}
@@ -73,7 +80,7 @@ func (p *planner) plan(now time.Time, v store.View, found []problems.Found) (tod
 		}
 	}
 	found = slices.DeleteFunc(found, func(p problems.Found) bool { return p.Severity == skepapi.SeverityNote })
-	x.observe(found)
+	x.observe(found, gaps)
 	if now.Sub(p.began) >= x.delay/8 { // a new leader opens no alert until the nodes have had time to report
 		x.replace(found)
 		x.begin(found)
@@ -123,11 +130,18 @@ func isLaterFailure(p problems.Found, a *cluster.Alert) bool {
 	return p.Attempt.After(a.Since.Add(boardLag))
 }
 
-// observe records the present problems, and forgets those that have been gone for long enough.
-func (x *pass) observe(found []problems.Found) {
+// observe records the present problems, and forgets those that have been gone for long enough. The problem of an
+// open alert is not gone while its check has no result.
+func (x *pass) observe(found []problems.Found, gaps health.Gaps) {
 	for key, a := range x.open {
 		if _, known := x.seen[key]; !known {
 			x.seen[key] = sighting{first: a.Since, last: x.began} // an earlier leader has opened the alert
+		}
+
+		if problems.Hidden(x.v, gaps, &a.Problem) {
+			s := x.seen[key]
+			s.hidden = x.now
+			x.seen[key] = s
 		}
 	}
 	for _, p := range found {
@@ -135,7 +149,7 @@ func (x *pass) observe(found []problems.Found) {
 	}
 	for key, s := range x.seen {
 		switch a := x.open[key]; {
-		case x.now.Sub(s.last) < x.resolveDelay(key):
+		case s.goneFor(x.now) < x.resolveDelay(key):
 		case a == nil:
 			delete(x.seen, key)
 		case !x.present[key] && !x.wouldMislead(a, found):
@@ -147,7 +161,7 @@ func (x *pass) observe(found []problems.Found) {
 		if first.IsZero() {
 			first = reconcile.Sooner(p.Since, x.now)
 		}
-		x.seen[p.Key()] = sighting{first, x.now, p}
+		x.seen[p.Key()] = sighting{first: first, last: x.now, problem: p}
 	}
 }
 
@@ -176,7 +190,7 @@ func (x *pass) resolveDelay(key string) time.Duration {
 			flaps++
 		}
 	}
-	return x.delay << min(flaps, maxDoublings)
+	return max(x.delay<<min(flaps, maxDoublings), health.Kind(x.open[key].Kind).Rule().Detection)
 }
 
 // replace ends the alerts whose update, deploy or commit was followed by another that has failed too.
@@ -190,7 +204,8 @@ func (x *pass) replace(found []problems.Found) {
 				r := store.Receivers.Get(x.v, id)
 				return r == nil || r.Type != cluster.ReceiverWebhook || d != cluster.DeliveryTold
 			})
-			x.replaced[a.ID], x.seen[p.Key()] = a, sighting{x.now.Add(-p.Delay), x.now, p}
+			x.replaced[a.ID] = a
+			x.seen[p.Key()] = sighting{first: x.now.Add(-p.Delay), last: x.now, problem: p}
 			delete(x.open, p.Key())
 		}
 	}

@@ -28,6 +28,8 @@ type Source struct {
 	Health           *health.Board
 	// Reports returns the conditions of nodes by their ids, and whether this manager leads.
 	Reports func() (byNode map[string][]health.Condition, leads bool)
+	// Gateways returns the checks of gateways and sites that have no result. It may be nil.
+	Gateways func(store.View) health.Gaps
 	// Answers reports whether a node answers gossip. It may be nil.
 	Answers func(nodeID string) bool
 }
@@ -126,7 +128,7 @@ func (s Source) Find(v store.View) (all []Found) {
 			add(c, nil)
 		}
 	}
-	return withoutUpdatesOfRevisions(v, all)
+	return withoutUpdatesOfRevisions(v, append(all, s.overdue(v)...))
 }
 
 // appendProblem appends p to all, except that a service has one problem of memory and one of its seal for all nodes. A

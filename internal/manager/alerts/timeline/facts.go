@@ -2,6 +2,8 @@ package timeline
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -82,6 +84,39 @@ func (p *planner) leadership() cluster.TimelineEntry {
 	return cluster.TimelineEntry{Key: "leader", State: stamp(p.began), Happening: cluster.Happening{
 		Kind: cluster.HappenedLeader, Time: p.began, Ended: p.began, Title: "Manager " + p.leader + " became the leader",
 	}}
+}
+
+// removals returns an entry for each node that was removed in this term and has none yet. It spans the time for which
+// the node was down.
+func (p *planner) removals(now time.Time, v store.View) (all []cluster.TimelineEntry) {
+	if p.nodes == nil {
+		p.nodes = map[string]*cluster.Node{}
+	}
+	for _, n := range v.Nodes() {
+		p.nodes[n.ID] = n
+	}
+
+	for _, id := range slices.Sorted(maps.Keys(p.nodes)) {
+		n, key := p.nodes[id], "removal/"+id
+		if v.Node(id) != nil {
+			continue
+		}
+		if p.last(key) != nil || n.Description == nil { // a node that has never connected had no tasks
+			delete(p.nodes, id)
+			continue
+		}
+
+		h := cluster.Happening{
+			Kind: cluster.HappenedRemoval, Time: now, Ended: now, NodeID: id, Name: n.Hostname(),
+			Title: "Node " + n.Hostname() + " was removed",
+		}
+		if n.Down() && now.Sub(n.Status.Since) < cluster.TimelineAge {
+			h.Time, h.Title = n.Status.Since.UTC(), "Node "+n.Hostname()+" was down, and was removed"
+		}
+		all = append(all, cluster.TimelineEntry{Key: key, Happening: h})
+	}
+
+	return all
 }
 
 // boot returns the entry for the last boot of a node, which spans the time for which the node was down.

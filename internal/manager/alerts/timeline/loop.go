@@ -36,6 +36,7 @@ func (l *Loop) Run(ctx context.Context) error {
 		Kinds: []store.Kind{store.KindCluster, store.KindNode, store.KindStack, store.KindTransfer},
 		Plan: func(now time.Time) (reconcile.Todo, time.Time) {
 			v := l.Store.View()
+			p.gaps = l.Problems.Gaps(v)
 			return p.plan(now.UTC(), v, l.Problems.Find(v)), now.Truncate(pollInterval).Add(pollInterval)
 		},
 	}.Run(ctx)
@@ -51,5 +52,16 @@ func List(v store.View, q skepapi.TimelineQuery) []cluster.Happening {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b cluster.Happening) int { return a.Time.Compare(b.Time) })
+	return all
+}
+
+// Removals returns the entries about removed nodes.
+func Removals(v store.View) (all []cluster.Happening) {
+	for _, e := range store.Timeline.List(v) {
+		if e.Kind == cluster.HappenedRemoval {
+			all = append(all, e.Happening)
+		}
+	}
+
 	return all
 }

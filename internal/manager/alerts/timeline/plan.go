@@ -13,6 +13,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/state/store"
 	"github.com/skep-dev/skep/internal/sanitize"
 	"github.com/skep-dev/skep/internal/skepapi"
+	"github.com/skep-dev/skep/internal/telemetry/health"
 )
 
 const (
@@ -34,6 +35,9 @@ type planner struct {
 	leader string // its host name
 	newID  func() string
 
+	gaps  health.Gaps              // the checks that have no result now
+	nodes map[string]*cluster.Node // by id; those of this term, until their removal has an entry
+
 	indexed  []*cluster.TimelineEntry            // the list from which byKey was made
 	byKey    map[string][]*cluster.TimelineEntry // the newest last
 	seen     map[string]bool                     // ids of the entries whose problems this leader has seen, and not ended
@@ -48,7 +52,7 @@ func (p *planner) plan(now time.Time, v store.View, found []problems.Found) (tod
 	}
 	grown := p.index(store.Timeline.List(v))
 	present := map[string]bool{}
-	for _, f := range append(facts(now, v), p.leadership()) {
+	for _, f := range append(slices.Concat(facts(now, v), p.removals(now, v)), p.leadership()) {
 		present[f.Key] = true
 		p.record(&todo, now, f)
 	}
@@ -61,6 +65,7 @@ func (p *planner) plan(now time.Time, v store.View, found []problems.Found) (tod
 	for _, e := range p.indexed {
 		switch {
 		case !e.Ended.IsZero(), present[e.Key] && e == p.last(e.Key):
+		case p.isHidden(v, e):
 		case p.seen[e.ID] || e.Kind != cluster.HappenedProblem:
 			p.end(&todo, e, now)
 		case now.Sub(p.began) >= reportTime: // only an earlier leader has seen it
@@ -72,6 +77,13 @@ func (p *planner) plan(now time.Time, v store.View, found []problems.Found) (tod
 		return p.expire(now, present)
 	}
 	return todo
+}
+
+// isHidden reports whether the problem of an entry may still be there, since its check has no result.
+func (p *planner) isHidden(v store.View, e *cluster.TimelineEntry) bool {
+	problem := cluster.Problem{Kind: health.Kind(e.Condition).Alert(), NodeID: e.NodeID, ServiceID: e.ServiceID}
+
+	return e.Kind == cluster.HappenedProblem && problems.Hidden(v, p.gaps, &problem)
 }
 
 // end adds the write that ends an entry at a time, but not before its start.

@@ -17,7 +17,7 @@ import (
 // 20 to 100 % of the requests.
 func simulate(r *rand.Rand, perSecond, failing float64) time.Duration {
 	const hour, step = 3600, 30
-	var before cluster.RequestCounts
+	var history gateways.Site // of the hour before
 	periods := make([]cluster.RequestCounts, 10)
 	var site gateways.Site
 	var looked, problemSince, lasted time.Time // lasted is when a new problem had lasted for problemTime
@@ -27,9 +27,9 @@ func simulate(r *rand.Rand, perSecond, failing float64) time.Duration {
 		if at >= nextBurst {
 			nextBurst, burstEnd, burstShare = nextBurst+r.ExpFloat64()*1800, nextBurst+r.ExpFloat64()*20, 0.2+0.8*r.Float64()
 		}
-		counts, share := &before, 0.005
+		share := 0.005
 		if at >= hour {
-			counts, share = &periods[int(at-hour)/step], failing
+			share = failing
 		}
 		if at < burstEnd {
 			share = max(share, burstShare)
@@ -38,9 +38,11 @@ func simulate(r *rand.Rand, perSecond, failing float64) time.Duration {
 		if r.Float64() < share {
 			request.Failed++
 		}
-		if counts.Add(request); at < hour {
+		if at < hour {
+			history.Add(clock(at), request)
 			continue
 		}
+		periods[int(at-hour)/step].Add(request)
 		if site.Add(clock(at), request); clock(at).Sub(looked) < reportEvery {
 			continue
 		}
@@ -51,6 +53,7 @@ func simulate(r *rand.Rand, perSecond, failing float64) time.Duration {
 			lasted = cmp.Or(lasted, looked)
 		}
 	}
+	before := history.Baseline(clock(hour))
 	for n := range len(periods) + 1 {
 		if worse(before, periods[:n]) {
 			return time.Duration(n) * step * time.Second
@@ -84,6 +87,16 @@ func TestBurstsRarelyUndoAGoodDeploy(t *testing.T) {
 		t.Logf("%v requests/s, %v %% fail: %.2f %% rolled back, median %v", c.perSecond, 100*c.failing, 100*share, append(times, 0)[len(times)/2])
 		if share < c.least || share > c.most {
 			t.Errorf("want a share between %v and %v", c.least, c.most)
+		}
+	}
+}
+
+func TestAVersionThatAlwaysFailsIsWorseThanOneThatOftenDoes(t *testing.T) {
+	before := cluster.RequestCounts{Requests: 1000, Failed: 550}
+	for failed, want := range map[uint64]bool{60: false, 100: true} {
+		periods := slices.Repeat([]cluster.RequestCounts{{Requests: 100, Failed: failed}}, 10)
+		if got := worse(before, periods); got != want {
+			t.Errorf("%d %% fail: worse = %t, want %t", failed, got, want)
 		}
 	}
 }

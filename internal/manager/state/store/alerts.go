@@ -24,9 +24,18 @@ var (
 		Head:      func(o *cluster.GoodVisit) Head { return Head{ID: o.ID, Meta: &o.Meta} },
 		Summarize: func(_ *cluster.GoodVisit, t *Summary) { t.Gone = true },
 	}
+	// BrokenPages needs BrokenPagesFormat.
+	BrokenPages = &Noun[cluster.BrokenPages]{
+		Kind: KindBrokenPages, Name: "pages", Taken: "pages %s already exist",
+		Head:      func(o *cluster.BrokenPages) Head { return Head{ID: o.ID, Meta: &o.Meta} },
+		Summarize: func(_ *cluster.BrokenPages, t *Summary) { t.Gone = true },
+	}
 	Timeline = &Noun[cluster.TimelineEntry]{
 		Kind: KindTimeline, Name: "entry", Taken: "entry %s already exists",
 		Head:      func(o *cluster.TimelineEntry) Head { return Head{ID: o.ID, Meta: &o.Meta} },
 		Summarize: func(_ *cluster.TimelineEntry, t *Summary) { t.Gone = true },
 	}
 )
+
+// BrokenPagesFormat is the first format that has BrokenPages.
+const BrokenPagesFormat = 18

@@ -54,7 +54,7 @@ type Summary struct {
 // nouns has the rows that every store has. Objects come after those that they refer to.
 var nouns = []Row{Nodes, Networks, Secrets, Configs, Volumes, Services, Grants, Audits, GatewayFiles, GatewayLocks,
 	LocalVolumes, Transfers, BackupTargets, Backups, Receivers, Alerts, Mutes, Plugins, Stacks, RunLogs, GoodVisits, Timeline,
-	Revisions, Accounts}
+	Revisions, Accounts, BrokenPages}
 
 // Rows of the table of nouns.
 var (

@@ -48,6 +48,8 @@ const (
 	KindRevision  Kind = 25
 	KindAccount   Kind = 26
 
+	KindBrokenPages Kind = 27
+
 	kindLimit = 32 // all kinds are below it
 )
 
