@@ -183,7 +183,10 @@ func (bareNetworks) Inspect(_ context.Context, ref string) (network.Inspect, err
 }
 
 func logsControl(a *control.API) servicelogs.Control {
-	return servicelogs.Control{Service: a.Services.Get, Task: a.Tasks.Get, Tasks: a.Tasks.List, Steps: a.Tasks.Steps, Nodes: a.Nodes.List}
+	return servicelogs.Control{
+		Service: a.Services.Get, Task: a.Tasks.Get, Tasks: a.Tasks.List, Steps: a.Tasks.Steps, Nodes: a.Nodes.List,
+		Removals: func() []cluster.Happening { return nil },
+	}
 }
 
 // readingMember is a reader that implements Member.

@@ -68,7 +68,11 @@ func (r *reading) history(ctx context.Context, service string, yield func(Entry)
 	for _, n := range nodes {
 		inSwarm[n.ID] = true
 	}
-	// The log of a task that has ended on a removed node is gone for good, which is no failure of this request.
+	hadTask := map[string]bool{} // by the id of the node
+	for _, t := range tasks {
+		hadTask[t.NodeID] = hadTask[t.NodeID] || hasLog(t)
+	}
+	// The log of a task that has ended on a removed node is gone for good; see Options.mayHaveLines.
 	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool { return !hasLog(t) || hasEnded(t) && !inSwarm[t.NodeID] })
 	slices.SortFunc(tasks, func(a, b swarm.Task) int { return cmp.Compare(a.ID, b.ID) })
 	var (
@@ -102,8 +106,8 @@ func (r *reading) history(ctx context.Context, service string, yield func(Entry)
 				// Skip the entries of tasks that are read above, and those with a malformed task id.
 				return listed[e.TaskID] || !taskID.MatchString(e.TaskID) || yield(e) == nil
 			})
-			// A node that is gone may never have had a task of the service.
-			if err != nil && !errdefs.IsUnavailable(err) {
+			// A node that has just gone may never have had a task of the service.
+			if err != nil && (hadTask[n.ID] || !errdefs.IsUnavailable(err)) {
 				mu.Lock()
 				defer mu.Unlock()
 				missing[n.ID] = true
@@ -111,11 +115,24 @@ func (r *reading) history(ctx context.Context, service string, yield func(Entry)
 			return nil
 		})
 	}
-	switch err := merge(ctx, reads, r.opts.LogsOptions, r.opts.Tail, yield); {
+
+	empty := true
+	err = merge(ctx, reads, r.opts.LogsOptions, r.opts.Tail, func(e Entry) error {
+		empty = false
+		return yield(e)
+	})
+	switch {
 	case r.opts.Follow && (err == nil || errors.Is(err, errCut)): // missing lines or nodes do not end a followed log
 		return nil
 	case err != nil:
 		return err
 	}
-	return incomplete(missing)
+
+	for id, lostAt := range lostNodes(nodes, r.Control.Removals()) {
+		if r.opts.mayHaveLines(lostAt, hadTask[id], empty) {
+			missing[id] = true
+		}
+	}
+
+	return r.incomplete(ctx, missing)
 }

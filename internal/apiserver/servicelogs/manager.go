@@ -4,15 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/errs"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/skepapi"
@@ -36,6 +34,8 @@ type Control struct {
 	Tasks   func(ctx context.Context, filters map[string]map[string]bool) ([]swarm.Task, error)
 	Nodes   func(ctx context.Context, filters map[string]map[string]bool) ([]swarm.Node, error)
 	Steps   func(ctx context.Context, ref string) ([]skepapi.Step, error)
+	// Removals returns the entries of the timeline about removed nodes.
+	Removals func() []cluster.Happening
 }
 
 // Entry is a log entry with the IDs of its node, service and task.
@@ -71,8 +71,8 @@ type Reader struct {
 // Logs yields the entries of a service's tasks, or of one task: either service or task is set. It calls head
 // first, and never calls yield concurrently. Existing entries are ordered by time, and Tail applies to the
 // merged log. With Follow, new entries are yielded as they arrive, new tasks are included, and the stream of
-// an unreachable node is resumed where it stopped. Without Follow, the error names the nodes that did not
-// answer.
+// an unreachable node is resumed where it stopped. Without Follow, the error names the nodes whose logs
+// are missing.
 func (r *Reader) Logs(ctx context.Context, service, task string, opts Options, head func(tty bool), yield func(Entry) error) error {
 	if _, err := compile(opts.Grep); err != nil {
 		return err
@@ -181,7 +181,7 @@ func (r *reading) readAll(ctx context.Context, sel map[string]map[string]bool) e
 		}
 		singleTask := len(sel["id"]) > 0 && len(r.begun) > 0 // the log of a single task ends with the task
 		if running == 0 && (singleTask || !r.opts.Follow) {
-			return incomplete(missing)
+			return r.incomplete(ctx, missing)
 		}
 	}
 }
@@ -204,19 +204,6 @@ func hasLog(t swarm.Task) bool {
 // hasEnded reports whether a task that has a log has stopped writing to it.
 func hasEnded(t swarm.Task) bool {
 	return t.Status.State != swarm.TaskStateRunning && t.Status.State != swarm.TaskStateStarting
-}
-
-// incomplete returns Docker's error for nodes that did not answer, or nil if there are none.
-func incomplete(missing map[string]bool) error {
-	if len(missing) == 0 {
-		return nil
-	}
-	var reasons []string
-	for node := range missing {
-		reasons = append(reasons, fmt.Sprintf("node %s is not available", node))
-	}
-	slices.Sort(reasons)
-	return errs.Unavailablef("warning: incomplete log stream. some logs could not be retrieved for the following reasons: %s", strings.Join(reasons, ", "))
 }
 
 // task reads one task's log to its end. With Follow, it reconnects to the node if necessary, and returns when

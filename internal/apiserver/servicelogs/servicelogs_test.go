@@ -44,7 +44,8 @@ func (f *fakeSwarm) Steps(context.Context, string) ([]skepapi.Step, error) {
 }
 
 func (f *fakeSwarm) control() Control {
-	return Control{Service: f.Service, Task: f.Task, Tasks: f.Tasks, Nodes: f.Nodes, Steps: f.Steps}
+	none := func() []cluster.Happening { return nil }
+	return Control{Service: f.Service, Task: f.Task, Tasks: f.Tasks, Nodes: f.Nodes, Steps: f.Steps, Removals: none}
 }
 
 func (f *fakeSwarm) Service(_ context.Context, ref string, _ bool) (swarm.Service, error) {

@@ -206,7 +206,9 @@ func openLog(ctx context.Context, v *visit, service, after string, follow bool) 
 		c := svc.Spec.TaskTemplate.ContainerSpec
 		log.name = strings.TrimPrefix(svc.Spec.Name, svc.Spec.Labels[compose.LabelStack]+"_")
 		log.of, log.format = svc.ID, loglines.Format{Raw: c != nil && c.TTY, Details: c == nil || !c.TTY}
-		log.ReadCloser, err = v.API.ServiceLogs(ctx, svc.ID, client.ServiceLogsOptions{
+		// With the end of the period, the daemon can say whether a node is missing in it.
+		api := loglines.Searcher{Until: v.FormValue("until")}.Wrap(v.API)
+		log.ReadCloser, err = api.ServiceLogs(ctx, svc.ID, client.ServiceLogsOptions{
 			ShowStdout: true, ShowStderr: true, Timestamps: true, Details: log.format.Details, Follow: follow, Tail: tail, Since: after,
 		})
 	case task != "":

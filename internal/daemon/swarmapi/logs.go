@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/skep-dev/skep/internal/apiserver/servicelogs"
+	"github.com/skep-dev/skep/internal/cluster"
+	"github.com/skep-dev/skep/internal/manager/alerts/timeline"
 	"github.com/skep-dev/skep/internal/manager/control"
 	"github.com/skep-dev/skep/internal/node/engine"
 	"github.com/skep-dev/skep/internal/sanitize"
@@ -19,6 +21,7 @@ type taskLogs struct{ node *membership.Node }
 func (t taskLogs) reader(c *control.API) *servicelogs.Reader {
 	return &servicelogs.Reader{Nodes: opener(t), Control: servicelogs.Control{
 		Service: c.Services.Get, Task: c.Tasks.Get, Tasks: c.Tasks.List, Steps: c.Tasks.Steps, Nodes: c.Nodes.List,
+		Removals: func() []cluster.Happening { return timeline.Removals(c.Store.View()) },
 	}}
 }
 
