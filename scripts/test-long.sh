@@ -35,6 +35,7 @@ upgrade-1.3           upgrades                upgrade 2af86d4
 upgrade-1.4           upgrades                upgrade 71eca1e
 servers               nodes,upgrades          servers
 gateway               gateway                 long ForwardAuth|GatewayLosesNoRequest|LocalCAStaysOnManagers|ScalingWithCPU
+readiness             gateway                 long BrokenPagesMeetNoVisitor|TheExitCodeSaysWhetherASiteWorks
 entry                 gateway                 long EntryFollowsTheWorkingNodes
 traefik               gateway                 long GatewayAnswersAsTraefik|GatewayTakesOverFromTraefik
 clouds                manual,networking       long Tutorial|UnderlayBetweenClouds|RenumberIngress

@@ -3,6 +3,9 @@ package scenarios
 import (
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
 func TestAPlanNamesANodeThatHasNotSearchedItsContainers(t *testing.T) {
@@ -18,5 +21,23 @@ func TestAPlanNamesANodeThatHasNotSearchedItsContainers(t *testing.T) {
 
 		got := s.Try("m1", dryRun)
 		contains(s.t, got.Out+got.Err, warning)
+	})
+}
+
+func TestANewLeaderTakesNoSiteForUnvisited(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		site := func(host string) string {
+			return "stack deploy --resolve-image never shop -c " + f.File(`services: {web: {image: site, deploy: {labels: {
+  skep.http.host: `+host+`, skep.http.port: "80"}}}}`)
+		}
+		f.Do("m1", "gateway enable --no-acme")
+		f.Do("m1", site("old.test"))
+		time.Sleep(10 * time.Minute)
+		f.Do("m1", site("new.test")+" --strict --dry-run")
+
+		f.Skep("machine", "restart", "m1")
+		time.Sleep(time.Minute)
+
+		f.Refused(1, "it may have visitors", "m1", site("new.test")+" --strict")
 	})
 }

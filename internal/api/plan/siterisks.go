@@ -122,10 +122,15 @@ func (f *riskFinder) checkHostNames(have *State, before, after map[string]*route
 		}
 	}
 
-	for _, name := range have.Visited {
+	for _, name := range slices.Concat(have.Visited, have.Uncounted) {
+		visitors := "it has visitors"
+		if slices.Contains(have.Uncounted, name) {
+			visitors = "it may have visitors"
+		}
+
 		for _, host := range hostsOf(before[name]) {
 			if !stays[host] {
-				text := "it has visitors, and its host name " + host + " goes away"
+				text := visitors + ", and its host name " + host + " goes away"
 				f.addRisk(cluster.HostNameRemoved, host, name, text, "")
 			}
 		}

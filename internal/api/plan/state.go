@@ -34,8 +34,9 @@ type State struct {
 	FailedJobs, Ended map[string]bool
 	// OneOffs are the specs of one-off commands, which keep their networks, secrets and configs.
 	OneOffs []swarm.ServiceSpec
-	// Visited has the names of the services whose sites have had requests recently.
-	Visited []string
+	// Visited has the names of the services whose sites have had requests recently, and Uncounted those of
+	// which that is not known.
+	Visited, Uncounted []string
 	// LayerDatabases are those of the services that have not been released.
 	LayerDatabases []cluster.LayerDatabase
 	// Restores are the backups that a rollback with data restores.

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-dev/skep/internal/manager/stacks/revisions"
 	"github.com/skep-dev/skep/internal/manager/state/calls"
 	"github.com/skep-dev/skep/internal/manager/state/store"
+	"github.com/skep-dev/skep/internal/skepapi"
 )
 
 // Config has what the API needs besides the state.
@@ -32,12 +33,22 @@ type Config struct {
 // the work there. All are safe for concurrent use.
 type API struct {
 	Config
-	*revisions.API
-	Copies *copies.API
+	revisionCalls
+	Revisions *revisions.API
+	Copies    *copies.API
 
 	calls      *calls.Table
 	maintainer maintainer
 	databases  layerDatabases
+}
+
+// revisionCalls are the calls of package revisions that clients make.
+type revisionCalls interface {
+	List(context.Context, *cluster.ClientRights) ([]skepapi.StackStatus, error)
+	History(context.Context, cluster.StackCall[int]) (skepapi.History, error)
+	Submit(context.Context, cluster.StackCall[skepapi.Submission]) (skepapi.Plan, error)
+	Accept(context.Context, cluster.StackCall[struct{}]) (*cluster.Revision, error)
+	Cancel(context.Context, cluster.StackCall[struct{}]) (struct{}, error)
 }
 
 // New adds the calls about stacks, their revisions and their copies to the table of a manager.
@@ -46,11 +57,11 @@ func New(t *calls.Table, cfg Config) *API {
 		a := &API{Config: cfg, calls: t, maintainer: maintainer{calls: t, askNode: cfg.AskNode}}
 		a.databases = layerDatabases{calls: t, askNode: cfg.AskNode}
 		a.Copies = copies.New(t, cfg.CopyFiles)
-		a.API = revisions.New(t, revisions.Config{
+		a.Revisions = revisions.New(t, revisions.Config{
 			Control: cfg.Control, Gateways: cfg.Gateways, Permit: cfg.Permit,
 			Records: records{a.databases}, Copies: a.Copies,
 		})
-		a.Copies.Revisions = a.API
+		a.Copies.Revisions, a.revisionCalls = a.Revisions, a.Revisions
 
 		calls.Register(t, "stack.databases", calls.Writes, a.databases.report)
 		calls.Register(t, "seals", calls.ReadsObserved, a.seals)

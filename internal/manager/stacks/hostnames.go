@@ -118,7 +118,7 @@ func (a *API) newHostNameEdit(v store.View, record *cluster.Stack, rights *clust
 
 	var deployed []*swarm.ServiceSpec
 	for _, s := range e.services {
-		if service := a.DeployedService(v, record, s.Spec.Name); service != nil {
+		if service := a.Revisions.DeployedService(v, record, s.Spec.Name); service != nil {
 			deployed = append(deployed, &service.Spec)
 		}
 	}

@@ -200,7 +200,7 @@ func (a *API) keepSettings(v store.View, old, next *swarm.ServiceSpec, rollback 
 		return nil, nil
 	}
 
-	deployed := a.DeployedService(v, stored, old.Name)
+	deployed := a.Revisions.DeployedService(v, stored, old.Name)
 	if deployed == nil {
 		return nil, nil
 	}

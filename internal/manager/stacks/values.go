@@ -39,7 +39,7 @@ func (a *API) values(_ context.Context, c cluster.StackCall[skepapi.ValuesQuery]
 		in.DefaultHost, in.NoDefaultHost = offeredHost(v, c)
 	}
 	if s.Preview != nil || !c.Body.Previews {
-		in.Pending, in.Deployed = a.PendingValues(v, s, in.StackValues)
+		in.Pending, in.Deployed = a.Revisions.PendingValues(v, s, in.StackValues)
 	}
 
 	in.Foreign = foreignVariables(in.StackValues, s.Seal != nil, c)

@@ -107,8 +107,8 @@ func (w *world) elect() {
 	for _, run := range []func(context.Context) error{
 		(&stacks.Loop{Store: w.Store, Propose: w.Propose, Log: quiet}).Run,
 		(&revisions.Loop{
-			API: w.stacks.API, Store: w.Store, Propose: w.Propose, Problems: w.source.List, Health: w.source.Health,
-			Log: quiet,
+			API: w.stacks.Revisions, Store: w.Store, Propose: w.Propose, Problems: w.source.List,
+			Health: w.source.Health, Log: quiet,
 		}).Run,
 		(&allocate.Loop{Store: w.Store, Propose: w.Propose, Log: quiet}).Run,
 		(&replicas.Loop{Store: w.Store, Propose: w.Propose, NewID: w.NewID, Log: quiet}).Run,

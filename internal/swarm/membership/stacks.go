@@ -88,7 +88,7 @@ func (n *Node) Stacks() (*stacks.API, error) {
 
 func (mgr *manager) revisionLoop(backups *backup.Loop) *revisions.Loop {
 	return &revisions.Loop{
-		API: mgr.stacks.api.API, Store: mgr.store, Propose: mgr.raft.Propose, Volumes: mgr.data,
+		API: mgr.stacks.api.Revisions, Store: mgr.store, Propose: mgr.raft.Propose, Volumes: mgr.data,
 		Tail: mgr.m.cfg.Tail, Problems: mgr.problems().List,
 		LoadDump: backups.LoadCopy, Health: mgr.m.cfg.Health, Log: mgr.m.cfg.Log,
 	}

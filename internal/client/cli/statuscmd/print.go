@@ -85,7 +85,8 @@ func (p printer) report(r report) {
 	})
 	printFirst(p, notes.List, maxRows, "      ", func(n skepapi.ProblemStatus) {
 		p.line("Note: %s", n.Title)
-		if kind := health.Kind(n.Condition); p.all || slices.Contains([]health.Kind{health.Writes, health.Maintenance, health.Deploy, health.Nightly}, kind) {
+		explained := []health.Kind{health.Writes, health.Maintenance, health.Deploy, health.Nightly, health.PortClosed}
+		if p.all || slices.Contains(explained, health.Kind(n.Condition)) {
 			p.line("      %s", n.Warning)
 		}
 	})

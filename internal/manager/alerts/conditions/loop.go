@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/skep-dev/skep/internal/cluster"
@@ -23,7 +24,10 @@ const outagePoll = 10 * time.Second
 // standbyPoll is the same for standbys.
 const standbyPoll = 30 * time.Second
 
-var serviceKinds = health.KindsOf(health.Service)
+// serviceKinds are those that this loop sets. gateways.Admission sets health.PortClosed.
+var serviceKinds = slices.DeleteFunc(health.KindsOf(health.Service), func(k health.Kind) bool {
+	return k == health.PortClosed
+})
 
 // firstPass names the gap until the loop has examined the state once.
 const firstPass = "conditions"

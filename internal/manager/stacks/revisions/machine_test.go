@@ -293,7 +293,7 @@ func TestARevisionThatIsChecked(t *testing.T) {
 // after returns the arrangement of a monitoring of which some periods are over, each with the same requests.
 func after(periods int, each cluster.RequestCounts) func(*scene) {
 	return func(s *scene) {
-		s.elapsed = time.Duration(periods) * defaultWatch / 10
+		s.elapsed = time.Duration(periods) * cluster.DefaultWatch / 10
 		s.traffic = map[string]siteTraffic{web: {periods: slices.Repeat([]cluster.RequestCounts{each}, periods)}}
 	}
 }
@@ -316,6 +316,10 @@ func TestAMonitoredRevision(t *testing.T) {
 		"is not judged without traffic": {
 			after(10, requests(0, 0)), "served; service shop_web had no problem, but was not judged for too little " +
 				"traffic: 0 of 0 requests failed after the deploy, and 0 of 1000 in the hour before",
+		},
+		"is not judged without reports": {
+			after(10, cluster.RequestCounts{Requests: 30, Served: 30, Incomplete: true}),
+			"served; service shop_web was not judged: a gateway has not reported its requests",
 		},
 		"outlasts a burst of errors":        {after(burstPeriods, requests(30, 30)), "monitoring"},
 		"is rolled back if they go on":      {after(5, requests(30, 15)), "failed regression; back to 1"},

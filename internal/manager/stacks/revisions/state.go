@@ -130,11 +130,15 @@ func addService(s *plan.State, v store.View, stored *cluster.Service) {
 	}
 }
 
-// addVisits sets plan.State.Visited, which only the risks of a submission need.
+// addVisits sets plan.State.Visited and Uncounted, which only the risks of a submission need.
 func (a *API) addVisits(have *plan.State) {
 	for _, s := range have.Services {
-		if a.Gateways.Counts(s.ID, have.Now.Add(-skepapi.RequestHistory), have.Now).Requests > 0 {
+		counts := a.Gateways.Counts(s.ID, have.Now.Add(-skepapi.RequestHistory), have.Now)
+		switch {
+		case counts.Requests > 0:
 			have.Visited = append(have.Visited, s.Spec.Name)
+		case counts.Incomplete:
+			have.Uncounted = append(have.Uncounted, s.Spec.Name)
 		}
 	}
 }

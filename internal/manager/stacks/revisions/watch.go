@@ -19,8 +19,6 @@ import (
 )
 
 const (
-	// defaultWatch is how long a site without the label labels.UpdateWatch is watched.
-	defaultWatch = 5 * time.Minute
 	// problemTime is how long requests must fail for their problem to fail a watch. Few bursts of errors last so long.
 	problemTime = 100 * time.Second
 	// nodeRecovery is how long the loss of a node may cause failed requests.
@@ -33,7 +31,7 @@ func watchTime(v store.View, s *cluster.Service) time.Duration {
 		return 0
 	}
 
-	return max(0, cmp.Or(s.Options().UpdateWatch, defaultWatch))
+	return s.WatchTime()
 }
 
 // beginWatch lets a revision serve. It is watched if it has changed services, and could be undone.
@@ -253,6 +251,10 @@ func (s *step) judgeRequests(service *cluster.Service) verdict {
 		return verdict{worse: compare(withDoubtful(before), withDoubtful(after)), stays: cluster.StaysFewClients}
 	case from.Sub(start) > length/4:
 		return verdict{remark: "was not judged: a node was failing"}
+	case incomplete(periods) > len(periods)/4:
+		return verdict{remark: "was not judged: a gateway has not reported its requests"}
+	case before.Incomplete && before.Requests < minRequests:
+		return verdict{remark: "was not judged: its requests before the deploy are not known"}
 	case min(before.Requests, after.Requests) < minRequests:
 		return verdict{remark: "had no problem, but was not judged for too little traffic: " + numbers}
 	case after.Doubtful >= minFailures && after.Doubtful > before.Doubtful:
@@ -269,9 +271,20 @@ func (s *step) judgeUpdate(service *cluster.Service) verdict {
 	switch {
 	case !service.Updating():
 		return verdict{}
-	case s.Now.Sub(s.r.Entered(cluster.Monitoring)) < defaultWatch:
+	case s.Now.Sub(s.r.Entered(cluster.Monitoring)) < cluster.DefaultWatch:
 		return verdict{open: true}
 	}
 
 	return verdict{remark: "was not judged: its update has not ended"}
+}
+
+// incomplete returns the number of periods of which reports are missing.
+func incomplete(periods []cluster.RequestCounts) (n int) {
+	for _, p := range periods {
+		if p.Incomplete {
+			n++
+		}
+	}
+
+	return n
 }
