@@ -60,7 +60,8 @@ func TestACopyIntoAStackKeepsItsCodeAndSetsItsDataAside(t *testing.T) {
 		m.addStaging(mallVersion{number: 2})
 
 		r := m.Try("m1", "stack copy staging live")
-		contains(t, r.Err, "the data of live, which serves live.test, will be replaced by that of staging", "no job removes personal data", "--yes")
+		contains(t, r.Err, "the data of live, which serves live.test, will be replaced by that of staging",
+			"no job removes personal data", "--accept data-replaced --accept data-not-cleaned")
 		if r.Exit != 1 || len(m.history("live")) != 1 {
 			t.Fatalf("the copy with swapped names: %+v", r)
 		}

@@ -206,6 +206,7 @@ volumes:
 			"Add variables", "WORD=dear", "Add secrets", "key=diary")
 		b.Change(preview, "backups of the stack", "Deploy")
 		serves(f, blog, "dear diary ")
+		f.Prints("m1", "stack history --format json blog", `"served"`)
 
 		// An edit of the settings stays through the next deploy.
 		b.Open("/ui/services/blog_web/settings")

@@ -32,7 +32,8 @@ func TestAFirstVersionSaysWhatItsSiteAnswers(t *testing.T) {
 		exit int
 		text string
 	}{
-		"-status 400": {0, "Stack shop runs, but https://shop.test answers with status 400"},
+		"-status 404": {0, "Stack shop runs, but https://shop.test answers with status 404"},
+		"-status 400": {2, "answers with status 400"},
 		"-status 500": {2, "answers with status 500"},
 		"-redirect /": {2, "redirects in a loop"},
 	} {

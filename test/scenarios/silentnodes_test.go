@@ -35,7 +35,8 @@ func TestANewLeaderTakesNoSiteForUnvisited(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		f.Do("m1", site("new.test")+" --strict --dry-run")
 
-		f.Skep("machine", "restart", "m1")
+		f.Skep("machine", "stop", "m1")
+		f.Skep("machine", "start", "m1")
 		time.Sleep(time.Minute)
 
 		f.Refused(1, "it may have visitors", "m1", site("new.test")+" --strict")

@@ -151,7 +151,7 @@ func newReader(leader *reader, entries *[][]byte) *reader {
 	m.data = volumes.New(m.api.Calls, volumes.Config{Progress: func(string) (int64, int64) { return 0, 0 }})
 	m.git = gitdeploy.New(m.api.Calls, &gitdeploy.Loop{Store: m.store, NewID: func() string { return "run" }})
 	m.stacks = stacks.New(m.api.Calls, stacks.Config{
-		Control: m.api, Gateways: m.gateway,
+		Control: m.api, Gateways: gateways.NewChecker(m.gateway, nil),
 		Permit: func(ctx context.Context, as cluster.Submitter, p *skepapi.Proposal) error {
 			return m.server().PermitProposal(ctx, as, p)
 		},
