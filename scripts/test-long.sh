@@ -32,6 +32,7 @@ upgrade-1.0           upgrades                upgrade 7109e26
 upgrade-1.1           upgrades                upgrade da96f4e
 upgrade-1.2           upgrades                upgrade 5fca8bc
 upgrade-1.3           upgrades                upgrade 2af86d4
+values-of-1.3         upgrades                values_of_1_3
 upgrade-1.4           upgrades                upgrade 71eca1e
 servers               nodes,upgrades          servers
 gateway               gateway                 long ForwardAuth|GatewayLosesNoRequest|LocalCAStaysOnManagers|ScalingWithCPU
@@ -103,6 +104,11 @@ upgrade() {
 	build_release "$1"
 	long "Upgrade/$1"
 	[ "$1" != 7109e26 ] || long VirtualIPsFollowTasksAfterUpgrade
+}
+
+values_of_1_3() {
+	build_release 2af86d4
+	long UpgradeKeepsValuesAndSettings
 }
 
 servers() {

@@ -27,8 +27,8 @@ func TestAPlanNamesANodeThatHasNotSearchedItsContainers(t *testing.T) {
 func TestANewLeaderTakesNoSiteForUnvisited(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		site := func(host string) string {
-			return "stack deploy --resolve-image never shop -c " + f.File(`services: {web: {image: site, deploy: {labels: {
-  skep.http.host: `+host+`, skep.http.port: "80"}}}}`)
+			return "stack deploy --resolve-image never shop -c " + f.File(`services: {web: {image: site, deploy: {
+  labels: {skep.http.host: `+host+`, skep.http.port: "80"}}}}`)
 		}
 		f.Do("m1", "gateway enable --no-acme")
 		f.Do("m1", site("old.test"))

@@ -56,6 +56,7 @@ type oldShop struct {
 
 // TestUpgradeKeepsValuesAndSettings changes and rolls back a stack of release 1.3 before any deploy from its files.
 func TestUpgradeKeepsValuesAndSettings(t *testing.T) {
+	fleet.OnlyInLongRun(t)
 	fleet.ParallelLong(t)
 	bin := releases.Build(t, releases.V130)
 
