@@ -47,7 +47,7 @@ func TestPreviews(t *testing.T) {
 	s.Says("editor,group:staff", "m1", "service inspect "+preview.Stack+"_web")
 	s.ends(preview.Runs.Newest().Commit.ID, cluster.Served, "") // the deploy of these settings must not get the next values
 	s.Refused(2, "nobody can sign in", "m1", "stack redeploy "+preview.Stack)
-	if r := s.Shell("m1", "echo the password of editor | skep access password --password-stdin editor"); r.Exit != 0 {
+	if r := s.Shell("m1", "echo the password of editor | $CLI access password --password-stdin editor"); r.Exit != 0 {
 		t.Fatal(r.Err)
 	}
 	s.do("stack set --previews shop SK=sk_live_abc PIN=x7z")

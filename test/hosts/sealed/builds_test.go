@@ -179,7 +179,7 @@ func buildsDeploys(s buildsSwarm) {
 	deploy := s.deploy("shop", "shop")
 	s.Do("m1", "stack seal shop --memory 200m")
 	s.ci(1, "skep stack seal shop --registry "+s.hub, deploy+" --dry-run")
-	s.ci(1, "skep stack seal shop --registry "+s.hub, deploy)
+	s.ci(2, "skep stack seal shop --registry "+s.hub, deploy)
 	s.OutputIs("", "m1", "service ls -q")
 	s.Do("m1", "stack seal shop --registry "+s.hub)
 	s.ci(0, "RUN cat /proc/sys", deploy)
@@ -188,7 +188,8 @@ func buildsDeploys(s buildsSwarm) {
 	first := s.imageOf("shop_web")
 
 	s.hubDown.Store(true)
-	if out := s.ci(0, "nothing had to change", deploy); strings.Contains(out, "Building") {
+	s.ci(1, "the registry has not said", deploy)
+	if out := s.ci(0, "nothing had to change", deploy+" --resolve-image changed"); strings.Contains(out, "Building") {
 		s.T.Errorf("an unchanged source was built again:\n%s", out)
 	}
 	s.ci(0, "", "service update -d --no-resolve-image --image "+s.hub+"/base:1 shop_db")
@@ -223,17 +224,17 @@ func buildsForeignImages(s buildsSwarm) {
 	const create = "service create -d --replicas 0 --network shop_default --label com.docker.stack.namespace=shop --name shop_"
 	for _, image := range []string{private, private + "@" + id, local, local + "@" + id, s.hub + "/base@" + bank} {
 		s.ci(1, "neither built nor can pull", create+"x "+image)
-		s.ci(1, image, s.build("FROM "+image+"\n"))
+		s.ci(2, image, s.build("FROM "+image+"\n"))
 	}
 	s.Refused(1, "neither built nor can pull", "m1", create+"x "+local)
-	s.ci(1, local, s.build("FROM scratch\nCOPY --from="+local+" /private /\n"))
-	s.ci(1, local, s.build("FROM "+s.hub+"/base:1\nRUN --mount=from="+local+",target=/m true\n"))
+	s.ci(2, local, s.build("FROM scratch\nCOPY --from="+local+" /private /\n"))
+	s.ci(2, local, s.build("FROM "+s.hub+"/base:1\nRUN --mount=from="+local+",target=/m true\n"))
 
 	// The stack's own login
 	own := "--config " + s.T.TempDir() + " "
 	s.ci(0, "Login Succeeded", own+"login -u me -p secret "+s.hub)
-	s.ci(1, "exit code: 7", own+s.build("FROM "+private+"\nRUN grep secret /private && exit 7\n"))
-	s.ci(1, "access denied", s.build("FROM "+private+"@"+id+"\n"))
+	s.ci(2, "exit code: 7", own+s.build("FROM "+private+"\nRUN grep secret /private && exit 7\n"))
+	s.ci(2, "access denied", s.build("FROM "+private+"@"+id+"\n"))
 	s.save("try/compose.yaml", "services:\n  try: {image: "+private+"}\n")
 	s.ci(1, "add --with-registry-auth", own+s.deploy("try", "shop"))
 	s.ci(0, "", own+create+"private --no-resolve-image --with-registry-auth "+private)
@@ -245,7 +246,8 @@ func buildsForeignImages(s buildsSwarm) {
 	s.Do("m1", "stack seal bank --image "+local)
 	s.Do("m1", strings.ReplaceAll(create, "shop", "bank")+"listed "+local)
 	s.Do("m1", "stack seal bank --image "+s.hub+"/absent:1")
-	s.Refused(1, "an admin must load it here", "m1", strings.TrimSuffix(s.build("FROM "+s.hub+"/absent:1\n"), "shop")+"bank")
+	absent := strings.TrimSuffix(s.build("FROM "+s.hub+"/absent:1\n"), "shop") + "bank"
+	s.Refused(2, "an admin must load it here", "m1", absent)
 }
 
 func buildsDockerfiles(s buildsSwarm) {
@@ -256,7 +258,7 @@ func buildsDockerfiles(s buildsSwarm) {
 		"cannot use RUN --mount=type=ssh":   from + "RUN --mount=type=ssh true\n",
 		"cannot use ADD with the remote so": from + "ADD http://" + s.hub + "/v2/ /file\n",
 	} {
-		s.ci(1, words, s.build(dockerfile))
+		s.ci(2, words, s.build(dockerfile))
 	}
 	s.save("try/compose.yaml", "services:\n  try: {build: {context: ., network: host, shm_size: 1g}}\n")
 	s.ci(1, "cannot use network, shm_size", s.deploy("try", "shop")+" --dry-run")
@@ -269,17 +271,19 @@ func buildsSteps(s buildsSwarm) {
 	}
 	inBank := func(command string) {
 		s.T.Helper()
-		s.Refused(1, "exit code: 7", "m1", strings.TrimSuffix(run(command), "shop")+"bank")
+		s.Refused(2, "exit code: 7", "m1", strings.TrimSuffix(run(command), "shop")+"bank")
 	}
 	const cache = "--mount=type=cache,id=same,target=/cache "
 	inBank(cache + "touch /cache/bank")
 	inBank(cache + "test -e /cache/bank")
-	s.ci(1, "exit code: 7", run(cache+"test ! -e /cache/bank"))
+	s.ci(2, "exit code: 7", run(cache+"test ! -e /cache/bank"))
 
 	s.Do("m1", "service create -q --network bank_default --label com.docker.stack.namespace=bank --name bank_who -p 8081:80 skep/whoami")
 	connect := func(addr string) string { return "nc -w 1 " + strings.Replace(addr, ":", " ", 1) + " </dev/null" }
 	inBank(strings.Replace(connect(s.hub), "-w 1", "-w 60", 1))
-	s.ci(1, "exit code: 7", run("! "+connect(s.hub)+" && ! "+connect(s.IP("m1")+":2377")+" && ! "+connect(s.IP("w1")+":8081")))
-	s.ci(1, "exit code: 7", run("grep -q CapBnd.*a80405fb /proc/self/status")) // without NET_RAW
-	s.ci(1, "exit code: 7", run("dd if=/dev/zero of=/dev/null bs=50M count=1 && ! dd if=/dev/zero of=/dev/null bs=400M count=1"))
+	s.ci(2, "exit code: 7", run("! "+connect(s.hub)+" && ! "+connect(s.IP("m1")+":2377")+
+		" && ! "+connect(s.IP("w1")+":8081")))
+	s.ci(2, "exit code: 7", run("grep -q CapBnd.*a80405fb /proc/self/status")) // without NET_RAW
+	s.ci(2, "exit code: 7", run("dd if=/dev/zero of=/dev/null bs=50M count=1 && "+
+		"! dd if=/dev/zero of=/dev/null bs=400M count=1"))
 }
