@@ -11,6 +11,7 @@ import (
 )
 
 func TestAServiceRecordsWhatItHasFromEnvFiles(t *testing.T) {
+	//lint:ignore SA1019 users have such keys
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)
