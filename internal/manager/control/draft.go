@@ -66,7 +66,7 @@ func (d draft) settle() error {
 		oldViolations = append(oldViolations, check(&previous, true)...)
 	}
 	// An old denial does not excuse a changed task template, which may give a limited client further rights.
-	if !equalJSON(spec.TaskTemplate, current.TaskTemplate) {
+	if !store.Equal(spec.TaskTemplate, current.TaskTemplate) {
 		oldViolations = slices.DeleteFunc(oldViolations, errdefs.IsPermissionDenied)
 	}
 	return found.beyond(oldViolations)

@@ -1,9 +1,7 @@
 package control
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -306,7 +304,7 @@ func update(rules Rules, v store.View, n *cluster.Service, r updateService) erro
 		auth = inheritedAuth(n, &spec, r.Opts.AuthFrom)
 	}
 	setScaledReplicas(&spec, n.Spec)
-	if equalJSON(&spec, n.Spec) && !n.Hook.BeforeFirstTask() {
+	if store.Equal(&spec, n.Spec) && !n.Hook.BeforeFirstTask() {
 		n.RegistryAuth = auth
 		if r.Opts.SkipHooks {
 			n.Hook = nil
@@ -349,12 +347,6 @@ func replicasOf(spec *swarm.ServiceSpec) uint64 {
 		return *r.Replicas
 	}
 	return 0
-}
-
-func equalJSON(a, b any) bool {
-	x, err1 := json.Marshal(a)
-	y, err2 := json.Marshal(b)
-	return err1 == nil && err2 == nil && bytes.Equal(x, y)
 }
 
 // Remove removes a service. Its tasks are stopped afterwards.

@@ -128,7 +128,7 @@ func (k *keptStack) maskedVersion(s *cluster.Service, number uint64) uint64 {
 		return 0
 	}
 
-	if masked := k.withMasks(version.Spec); masked != version.Spec && sameJSON(masked, s.Spec) {
+	if masked := k.withMasks(version.Spec); masked != version.Spec && store.Equal(masked, s.Spec) {
 		return s.SpecVersion
 	}
 

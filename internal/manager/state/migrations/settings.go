@@ -30,7 +30,7 @@ func adoptSettings(stacks []*keptStack) (todo reconcile.Todo) {
 			}
 		}
 
-		if !sameJSON(record.Settings, k.Settings) {
+		if !store.Equal(record.Settings, k.Settings) {
 			todo.Add(store.Stacks.Update(&record))
 		}
 	}

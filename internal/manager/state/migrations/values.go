@@ -1,7 +1,6 @@
 package migrations
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"maps"
@@ -110,7 +109,7 @@ func (k *keptStack) valueChanges() (changes []store.Change) {
 		changes = append(changes, change)
 	}
 
-	if !sameJSON(record.Running, k.Running) {
+	if !store.Equal(record.Running, k.Running) {
 		changes = append(changes, store.Stacks.Update(&record))
 	}
 
@@ -290,11 +289,4 @@ func sameValues(present, deployed *swarm.ServiceSpec) bool {
 	revision.AddReferences(*deployed, wants)
 
 	return maps.Equal(has, wants)
-}
-
-func sameJSON(a, b any) bool {
-	x, errA := json.Marshal(a)
-	y, errB := json.Marshal(b)
-
-	return errA == nil && errB == nil && bytes.Equal(x, y)
 }

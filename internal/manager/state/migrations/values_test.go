@@ -387,7 +387,7 @@ func TestServicesOfAnEarlierReleaseGetMasks(t *testing.T) {
 
 	_, stack := p.read(t, stored)
 	next := revision.Bind(revision.WithReferences(stack), k.Running, &revision.State{})
-	if want := (&revision.Content{Stack: next}).Service("shop_web").Spec; !sameJSON(web.Spec, want) {
+	if want := (&revision.Content{Stack: next}).Service("shop_web").Spec; !store.Equal(web.Spec, want) {
 		t.Errorf("the service is\n%s\nand the next deploy wants\n%s", encoded(t, web.Spec), encoded(t, want))
 	}
 }
@@ -412,7 +412,7 @@ func TestChangesByHandBecomeSettings(t *testing.T) {
 		k := formerShop{contents: []*revision.Content{first, second}, byHand: func(s *cluster.Service) {
 			s.Spec, s.Update = &first.Stack.Services[0].Spec, &swarm.UpdateStatus{State: c.update}
 		}}.converted(t)
-		if !sameJSON(k.Settings, c.want) {
+		if !store.Equal(k.Settings, c.want) {
 			t.Errorf("%s: the settings are %+v, want %+v", name, k.Settings, c.want)
 		}
 	}
