@@ -56,8 +56,8 @@ func (n *Node) PublishedAddrs(floats []netip.Prefix) (addrs []netip.Addr) {
 	return addrs
 }
 
-// Reached lists the published and floating addresses of other nodes that a node's checks have reached. Only those can
-// fail, since a node behind NAT or a firewall may never reach one. A new version of the gateway's spec empties it.
+// Reached lists the addresses of other nodes' gateways that a node's checks have reached. Only those can fail, since a
+// node behind NAT or a firewall may never reach one. A new version of the gateway's spec empties it.
 type Reached struct {
 	GatewayVersion uint64
 	Addrs          []NodeAddr

@@ -36,7 +36,7 @@ type CheckKind string
 
 // The kinds.
 const (
-	CheckPort      CheckKind = ""          // connects; a node reports only ports that it has reached at some time
+	CheckPort      CheckKind = "port"      // connects to the address that other nodes use
 	CheckPublished CheckKind = "published" // connects to an address that visitors use
 	CheckGateway   CheckKind = "gateway"   // requests CheckPath there, since the address may have another owner
 	CheckLink      CheckKind = "link"      // looks whether the node's own interface with the address is down

@@ -58,7 +58,9 @@ func (a *API) checks(ctx context.Context, call nodeapi.GatewayCall[[]feed.Check]
 	// A node without its own link reaches nobody.
 	offline := slices.ContainsFunc(report.results, func(c check) bool { return c.Kind == feed.CheckLink && c.Failed })
 	report.results = slices.DeleteFunc(report.results, func(c check) bool {
-		return c.published() && c.Failed && (offline || !slices.Contains(reached, c.target()))
+		neverReached := c.Kind != feed.CheckLink && !slices.Contains(reached, c.target())
+		cutOff := offline && c.published()
+		return c.Failed && (neverReached || cutOff)
 	})
 	a.ring.mu.Lock()
 	if !slices.Equal(a.ring.byNode[call.Node].results, report.results) {
@@ -82,12 +84,11 @@ func reachedBy(v store.View, n *cluster.Node, results []check) (addrs []cluster.
 	if n.Reached.GatewayVersion == g.SpecVersion {
 		// Earlier addresses stay as long as their nodes have them.
 		addrs = slices.DeleteFunc(slices.Clone(n.Reached.Addrs), func(a cluster.NodeAddr) bool {
-			other := v.Node(a.NodeID)
-			return other == nil || !other.Holds(a.Addr.Addr()) && !slices.Contains(publishedAddrs(v, other), a.Addr.Addr())
+			return !hasAddr(v, v.Node(a.NodeID), a.Addr.Addr())
 		})
 	}
 	for _, c := range results {
-		if c.published() && !c.Failed && !slices.Contains(addrs, c.target()) {
+		if c.Kind != feed.CheckLink && !c.Failed && !slices.Contains(addrs, c.target()) {
 			addrs = append(addrs, c.target())
 		}
 	}
@@ -97,6 +98,15 @@ func reachedBy(v store.View, n *cluster.Node, results []check) (addrs []cluster.
 		changes = append(changes, store.Nodes.Update(&next))
 	}
 	return addrs, changes
+}
+
+// hasAddr reports whether the gateway of a node is checked at an address. n may be nil.
+func hasAddr(v store.View, n *cluster.Node, addr netip.Addr) bool {
+	if n == nil {
+		return false
+	}
+
+	return n.DataAddr == addr || n.Holds(addr) || slices.Contains(publishedAddrs(v, n), addr)
 }
 
 // peersOf returns the nodes whose gateways a node checks: the next checkedPeers with a serving gateway, in a ring that is

@@ -62,19 +62,22 @@ func TestChecksGrowLinearlyAndCoverEveryPort(t *testing.T) {
 }
 
 func TestAPortIsClosedIfAllItsChecksFail(t *testing.T) {
-	a, v := withGateways(t, 4)
+	s := newPublicSwarm(t, 4)
 	for _, step := range []struct {
 		node   string
 		failed bool
 		want   skepapi.GatewayState
 	}{
 		{"3", true, skepapi.GatewayRunning}, // it was not asked
+		{"0", true, skepapi.GatewayRunning}, // it has never reached the port
+		{"1", false, skepapi.GatewayRunning},
 		{"0", false, skepapi.GatewayRunning}, {"1", true, skepapi.GatewayRunning},
 		{"0", true, skepapi.GatewayFailed}, {"1", false, skepapi.GatewayRunning},
 	} {
-		result := feed.Check{Task: "2", Addr: netip.MustParseAddrPort("10.0.0.2:443"), Failed: step.failed}
-		_, err := a.checks(t.Context(), nodeapi.GatewayCall[[]feed.Check]{Node: step.node, Body: []feed.Check{result}})
-		if got := a.gatewayNodes(v, nil, time.Now())[2]; got.State != step.want || err != nil {
+		port := netip.MustParseAddrPort("10.0.0.2:443")
+		results := []feed.Check{{Task: "2", Addr: port, Kind: feed.CheckPort, Failed: step.failed}}
+		_, err := s.api.checks(t.Context(), nodeapi.GatewayCall[[]feed.Check]{Node: step.node, Body: results})
+		if got := s.api.gatewayNodes(s.View(), nil, time.Now())[2]; got.State != step.want || err != nil {
 			t.Errorf("%+v: got %+v, %v", step, got, err)
 		}
 	}
@@ -140,6 +143,17 @@ func TestAPublishedAddressFailsOnlyIfItHasAnswered(t *testing.T) {
 	}
 	if got := s.working(anotherOwner); got != "02" || !strings.Contains(s.api.gatewayNodes(s.View(), nil, time.Now())[1].Message, "192.0.2.1:80") {
 		t.Errorf("with an address that has another owner, %q work", got)
+	}
+}
+
+func TestAClosedPortStaysAProblemUnderANewLeader(t *testing.T) {
+	s := newPublicSwarm(t, 2)
+	s.working(func(string, check) bool { return false })
+	s.elect()
+
+	s.working(func(_ string, c check) bool { return c.node == "1" && c.Kind == feed.CheckPort })
+	if got := s.api.gatewayNodes(s.View(), nil, time.Now())[1]; got.State != skepapi.GatewayFailed {
+		t.Errorf("got %+v", got)
 	}
 }
 

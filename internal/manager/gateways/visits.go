@@ -131,14 +131,18 @@ func visitOf(v store.View, service, location string, n *cluster.Node, reached []
 	if strings.HasPrefix(location, "https:") {
 		c.Addr = netip.AddrPortFrom(n.DataAddr, settings.HTTPSPort)
 	}
-	if i := slices.IndexFunc(reached, func(a cluster.NodeAddr) bool { return a.NodeID == n.ID && a.Addr.Port() == c.Addr.Port() }); i >= 0 {
+
+	isPublished := func(a cluster.NodeAddr) bool {
+		return a.NodeID == n.ID && a.Addr.Port() == c.Addr.Port() && a.Addr != c.Addr
+	}
+	if i := slices.IndexFunc(reached, isPublished); i >= 0 {
 		c.Addr = reached[i].Addr
 	}
 	return c
 }
 
 // assign returns the visits that a node should make now, for the sites that have waited longest. They go to the gateways of
-// its peers. Without peers, and after a visit without a result, they go to its own. reached has the published addresses
+// its peers. Without peers, and after a visit without a result, they go to its own. reached has the addresses
 // that the node can connect to.
 func (x *visits) assign(v store.View, node string, reached []cluster.NodeAddr, now time.Time) (checks []feed.Check) {
 	if v.Node(node) == nil || v.Gateway() == nil {

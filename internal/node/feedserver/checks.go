@@ -23,7 +23,7 @@ func (s *Server) checkPeers(ctx context.Context) {
 	var checks []feed.Check
 	visited, visiting := make(chan feed.Check, maxVisits), 0
 	for pause := time.Second; poll.Sleep(ctx, pause) == nil; pause = min(2*pause, feed.CheckInterval) {
-		results := s.reached.check(ctx, s.cfg.Dial, checks)
+		results := makeChecks(ctx, s.cfg.Dial, checks)
 		for range len(visited) {
 			results, visiting = append(results, <-visited), visiting-1
 		}
@@ -61,32 +61,29 @@ func (s *Server) reportChecks(ctx context.Context, results []feed.Check) (next [
 	return next, err
 }
 
-// reachedPorts are those that have accepted a connection of this node at some time.
-type reachedPorts struct{ addrs sync.Map }
+// makeChecks returns the results of checks. It has none for a kind that it does not know.
+func makeChecks(ctx context.Context, dial visit.Dialer, checks []feed.Check) []feed.Check {
+	results := make([]feed.Check, len(checks))
 
-// check returns no result for a feed.CheckPort that was never reached, since a firewall may admit only a load balancer.
-func (r *reachedPorts) check(ctx context.Context, dial visit.Dialer, checks []feed.Check) []feed.Check {
-	results := slices.Clone(checks)
 	var all sync.WaitGroup
-	for i := range results {
+	for i, c := range checks {
 		all.Go(func() {
-			switch c := &results[i]; c.Kind {
+			switch c.Kind {
 			case feed.CheckLink:
 				c.Failed = linkIsDown(c.Addr.Addr())
 			case feed.CheckGateway:
 				c.Failed = !dial.IsGateway(ctx, c.Addr)
+			case feed.CheckPort, feed.CheckPublished:
+				c.Failed = !dial.Connects(ctx, c.Addr)
 			default:
-				if c.Failed = !dial.Connects(ctx, c.Addr); !c.Failed {
-					r.addrs.Store(c.Addr, true)
-				}
+				return
 			}
+			results[i] = c
 		})
 	}
 	all.Wait()
-	return slices.DeleteFunc(results, func(c feed.Check) bool {
-		_, reached := r.addrs.Load(c.Addr)
-		return c.Kind == feed.CheckPort && !reached
-	})
+
+	return slices.DeleteFunc(results, func(c feed.Check) bool { return c.Kind == "" })
 }
 
 // linkIsDown reports whether an address is on an interface that is down or has no carrier.

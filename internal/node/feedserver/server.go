@@ -56,8 +56,6 @@ type Server struct {
 	ioLock keylock.Mutex // held while the socket is opened or closed
 	http   *http.Server  // nil without a gateway; guarded by ioLock
 
-	reached reachedPorts // outlasts the restarts of this node's gateway
-
 	mu     sync.Mutex
 	routes *routes // nil without a gateway
 }
