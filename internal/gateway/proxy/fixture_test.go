@@ -179,7 +179,8 @@ func (f *fixture) compile(u feed.Update) []feed.Service {
 	})
 	var sources []route.Source
 	for _, s := range all {
-		sources = append(sources, route.Source{ID: s.ID, Config: route.Parse(s.Name, s.Labels), Port: s.Port})
+		config := route.Parse(s.Name, parseLabels(string(s.Compiled)))
+		sources = append(sources, route.Source{ID: s.ID, Config: config, Port: f.port})
 	}
 
 	compiled := route.Compile(f.g.config.Routing, sources)
@@ -207,18 +208,24 @@ func (f *fixture) set(services ...feed.Service) {
 	}
 }
 
-// service takes labels as lines NAME=VALUE. The prefixes r., m. and s. stand for those of Traefik's routers,
-// middlewares and services.
+// service returns a service that has the text of its labels in the field Compiled, until fixture.compile replaces that.
 func (f *fixture) service(name, labels string, tasks ...feed.Backend) feed.Service {
-	s := feed.Service{ID: name, Name: name, Port: f.port, Backends: tasks, Labels: map[string]string{}}
-	for line := range strings.Lines(strings.TrimSpace(labels)) {
+	return feed.Service{ID: name, Name: name, Backends: tasks, Compiled: []byte(labels)}
+}
+
+// parseLabels reads lines NAME=VALUE. The prefixes r., m. and s. stand for those of Traefik's routers, middlewares and
+// services, and ¶ for a line end in a value.
+func parseLabels(text string) map[string]string {
+	labels := map[string]string{}
+	for line := range strings.Lines(strings.TrimSpace(text)) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
 		if kind, short := map[string]string{"r.": "routers", "m.": "middlewares", "s.": "services"}[key[:2]]; short {
 			key = "traefik.http." + kind + key[1:]
 		}
-		s.Labels[key] = strings.ReplaceAll(value, "'", "`")
+		labels[key] = strings.NewReplacer("'", "`", "¶", "\n").Replace(value)
 	}
-	return s
+
+	return labels
 }
 
 // silentTask returns a task that does not listen.

@@ -117,9 +117,8 @@ func TestForwardAuthVerifiesTheCertificateOfAnAddress(t *testing.T) {
 		option, value string
 		status        int
 	}{{"insecureskipverify", "false", 502}, {"insecureskipverify", "true", 200}, {"ca", ca, 200}, {"ca", "/ca.pem", 503}} {
-		web := f.service("web", authLabels(server.URL), f.task(echo))
-		web.Labels["traefik.http.middlewares.m.forwardauth.tls."+c.option] = c.value
-		f.set(web)
+		option := "tls." + c.option + "=" + strings.ReplaceAll(c.value, "\n", "¶")
+		f.set(f.service("web", authLabels(server.URL, option), f.task(echo)))
 		f.check(f.get("http://a.test/"), c.status, "/")
 	}
 }

@@ -34,9 +34,6 @@ type Service struct {
 	Created time.Time
 	// Compiled is an encoded route.Service.
 	Compiled []byte `json:",omitempty"`
-	// Labels and Port are those of nodeapi.Route.
-	Labels map[string]string `json:",omitempty"`
-	Port   uint16            `json:",omitempty"`
 	// Backends are the tasks that serve.
 	Backends []Backend `json:",omitempty"`
 	// Lost are the ids of the tasks whose nodes are down. Their open requests end at once.
