@@ -115,9 +115,22 @@ func same(a, b swarm.TaskSpec) bool {
 	if reflect.DeepEqual(a, b) {
 		return true
 	}
+	if a.ForceUpdate != b.ForceUpdate || runOtherCode(a.ContainerSpec, b.ContainerSpec) {
+		return false
+	}
+
 	x, err1 := json.Marshal(a)
 	y, err2 := json.Marshal(b)
 	return err1 == nil && err2 == nil && bytes.Equal(x, y)
+}
+
+// runOtherCode finds the usual differences of two containers, which may be nil, without encoding them.
+func runOtherCode(a, b *swarm.ContainerSpec) bool {
+	if a == nil || b == nil {
+		return false
+	}
+
+	return a.Image != b.Image || !slices.Equal(a.Env, b.Env) || !slices.Equal(a.Args, b.Args)
 }
 
 func sameEndpoint(a, b *swarm.EndpointSpec) bool {
