@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skep-dev/skep/test/hosts/fixtures/browser"
 	"github.com/skep-dev/skep/test/hosts/fleet"
 )
 
@@ -44,17 +45,40 @@ func TestAPromotionLeavesEachStackTheVariablesOfItsEnvFiles(t *testing.T) {
 		contains(t, f.Try("m1", "stack promote staging shop").Err, "the variable NEW is in the app.env of staging")
 		hasVariables(f, "shop_web", "VERSION URL ONLY NEW", "2|app:real@shop|shop|")
 		hasVariables(f, "shop_worker", "VERSION URL ONLY NEW", "2|app:real@shop|shop|")
+		contains(t, f.Try("m1", "stack promote staging shop").Err, "the variable NEW") // although it changes nothing
 
 		f.Do("m1", "stack set shop NEW=no")
 		f.Do("m1", "stack promote staging shop")
 		hasVariables(f, "shop_web", "URL NEW", "app:real@shop|no")
 
-		// This is the file of the revision, as an edit in the dashboard deploys it.
+		// This is the file of the revision, as an export has it.
 		resolved := strings.Replace(second, "env_file: [app.env], environment: {", "environment: {URL: staging, ", 1)
 		deployFolder(f, "staging", strings.Replace(resolved, `"2"`, `"3"`, 1))
 		contains(t, f.Try("m1", "stack promote staging shop").Err, "keeps the variable URL from the app.env of shop")
 		hasVariables(f, "shop_web", "VERSION URL", "3|app:real@shop")
 	})
+}
+
+func TestAnEditInTheDashboardTurnsNoValueIntoCode(t *testing.T) {
+	for _, envFile := range []string{".env", "app.env"} {
+		t.Run(envFile, func(t *testing.T) {
+			inDashboard(t, "m1", func(t *testing.T, f *fleet.Fleet, b *browser.Browser) {
+				file := "services: {web: {image: busybox, init: true, command: sleep 1d, env_file: " + envFile + "}}"
+				for _, stack := range []string{"shop", "staging"} {
+					deployFolder(f, stack, file, envFile, "URL="+stack+"\n")
+
+					b.Open("/ui/stacks/" + stack + "/file?resolved=1")
+					edited := strings.Replace(b.Value("Compose file"), "URL:", "VERSION: "+stack+"\n      URL:", 1)
+					b.Fill("Compose file", edited)
+					b.Change(preview, "VERSION", "Deploy")
+					f.Prints("m1", "stack history --format {{.Revision}}:{{.Phase}} "+stack, "2:served")
+				}
+
+				f.Do("m1", "stack promote staging shop")
+				hasVariables(f, "shop_web", "VERSION URL", "staging|shop")
+			})
+		})
+	}
 }
 
 func TestAStoredValueReachesItsTaskAsText(t *testing.T) {

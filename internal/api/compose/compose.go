@@ -137,7 +137,8 @@ type Service struct {
 	// AllVariables means that it gets all variables of the stack, through env_file, except those in OwnVariables.
 	AllVariables bool     `json:",omitempty"`
 	OwnVariables []string `json:",omitempty"`
-	// EnvFiles are its env files other than .env. If it has any, FileVariables names all that it has from env files.
+	// EnvFiles are its env files other than .env. If it has any, or was edited in the dashboard, FileVariables
+	// names all that it has from env files.
 	EnvFiles      []string `json:",omitempty"`
 	FileVariables []string `json:",omitempty"`
 	// Templates has the texts of Spec that have the values of variables, with references in their place.

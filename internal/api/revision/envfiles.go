@@ -2,6 +2,7 @@ package revision
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/skep-dev/skep/internal/api/compose"
 )
@@ -22,4 +23,43 @@ func withoutEnvFiles(stack *compose.Stack) *compose.Stack {
 	}
 
 	return &out
+}
+
+// KeepEnvFiles records which variables of an edited stack are from the env files of the live one. The file that the
+// dashboard edits has them among the services' own, and a promotion must still take them for values.
+func KeepEnvFiles(edited *compose.Stack, live Content) {
+	if live.Stack == nil {
+		return
+	}
+
+	for i := range edited.Services {
+		s := &edited.Services[i]
+		former := live.Service(s.Spec.Name)
+		if former == nil {
+			continue
+		}
+
+		present := variableNames(s)
+		s.EnvFiles = former.EnvFiles
+		s.FileVariables = nil
+		for _, name := range variableNames(former) {
+			if IsFromEnvFile(former, name) && slices.Contains(present, name) {
+				s.FileVariables = append(s.FileVariables, name)
+			}
+		}
+	}
+}
+
+// IsFromEnvFile reports whether a service has a variable from an env file, if it has it at all.
+func IsFromEnvFile(s *compose.Service, name string) bool {
+	return Inherits(s, name) || slices.Contains(s.FileVariables, name)
+}
+
+func variableNames(s *compose.Service) (names []string) {
+	for _, entry := range s.Spec.TaskTemplate.ContainerSpec.Env {
+		name, _, _ := strings.Cut(entry, "=")
+		names = append(names, name)
+	}
+
+	return names
 }

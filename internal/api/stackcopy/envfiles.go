@@ -36,14 +36,10 @@ func environmentOf(s *compose.Service, match func(name string) bool) environment
 	return all
 }
 
-func isFromFile(s *compose.Service, name string) bool {
-	return revision.Inherits(s, name) || slices.Contains(s.FileVariables, name)
-}
-
 // replaceEnvFiles gives a service the variables from the env files of To, in place of those from the files of From.
 func (p *Promotion) replaceEnvFiles(s *compose.Service) {
-	own := environmentOf(s, func(name string) bool { return !isFromFile(s, name) })
-	tested := environmentOf(s, func(name string) bool { return isFromFile(s, name) })
+	own := environmentOf(s, func(name string) bool { return !revision.IsFromEnvFile(s, name) })
+	tested := environmentOf(s, func(name string) bool { return revision.IsFromEnvFile(s, name) })
 	lines := p.linesOfTo(s, own, tested)
 
 	for _, name := range slices.Sorted(maps.Keys(tested)) {
@@ -68,6 +64,7 @@ func (p *Promotion) replaceEnvFiles(s *compose.Service) {
 		slices.Sort(c.Env)
 	}
 
+	s.OwnVariables = slices.DeleteFunc(s.OwnVariables, func(name string) bool { return tested[name] != "" })
 	s.FileVariables = nil
 	if len(s.EnvFiles) > 0 {
 		s.FileVariables = slices.Sorted(maps.Keys(lines))
@@ -89,7 +86,7 @@ func (p *Promotion) linesOfTo(s *compose.Service, own, tested environment) envir
 	lines := environmentOf(model, func(name string) bool {
 		// A revision that does not record its env files has from them all that its Compose files do not name.
 		isInferred := len(s.EnvFiles) > 0 && !p.To.stack().RecordsEnvFiles && !mentions(p.To.texts(), name)
-		return own[name] == "" && (isFromFile(model, name) || isInferred)
+		return own[name] == "" && (revision.IsFromEnvFile(model, name) || isInferred)
 	})
 	maps.Copy(lines, environmentOf(present, func(name string) bool { return tested[name] != "" }))
 
@@ -97,7 +94,7 @@ func (p *Promotion) linesOfTo(s *compose.Service, own, tested environment) envir
 }
 
 // keepCopiedLines gives a service without env files those of the present one, if it sets their variables by itself.
-// The file of a revision has them in that form, so an edit of it in the dashboard hides where they are from.
+// They may have been copied there from an env file, as by an export.
 func (p *Promotion) keepCopiedLines(s, present *compose.Service, own environment) {
 	for _, name := range present.FileVariables {
 		if own[name] == "" || references.Has(own[name]) {

@@ -145,8 +145,8 @@ func (p *Promotion) replaceUnstored() error {
 		s := &p.stack.Services[i]
 		p.replaceEnvFiles(s)
 		s.Spec = references.Rewrite(s.Spec, func(at references.Place, text string) string {
-			if at.Field == references.Environment && isFromFile(s, at.Key) { // it is that of To
-				return text
+			if at.Field == references.Environment && revision.IsFromEnvFile(s, at.Key) {
+				return text // it is that of To
 			}
 			return references.Replace(text, replace)
 		})

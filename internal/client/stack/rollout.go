@@ -160,7 +160,10 @@ func (r *rollout) printNotes(s skepapi.PlanStep) {
 // show prints what is new in the revision.
 func (r *rollout) show() {
 	now := r.revision()
-	if r.unchanged {
+	if r.unchanged { // the revision has the warnings of an earlier command
+		for _, w := range r.plan.Warnings {
+			r.warn(w)
+		}
 		return
 	}
 

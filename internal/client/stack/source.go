@@ -262,6 +262,9 @@ func (f *sourceFlags) plan(ctx context.Context, user caller, want *compose.Stack
 		return nil, err
 	}
 	revision.AssumeUnchanged(want, have)
+	if f.Pasted {
+		revision.KeepEnvFiles(want, have.Live())
+	}
 
 	versioned := revision.WithVersionNames(want, have)
 	var unchecked []string
