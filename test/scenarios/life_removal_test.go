@@ -18,6 +18,7 @@ func (l *life) removeAndReturn() {
 	l.must(anyOf(l, "stack rm shop", "stack rm --detach=false shop"))
 
 	v := l.nextVersion()
+	v.migration = anyOf(l, "", byJob, byHook)
 	line := l.publish(v)
 	if l.oneIn(2) {
 		l.stayAway(ruleRevision)

@@ -103,3 +103,11 @@ func (l *life) checkConfined() {
 		l.violates(ruleConfined, "that there is a seal is %t, and the list of services answers with %d: %.200s", l.sealed, status, text)
 	}
 }
+
+// checkAllowList checks that the site has an allow list if its live version has one.
+func (l *life) checkAllowList() {
+	labels := l.Do("m1", labelsOfShop)
+	if l.live.allowList && !strings.Contains(labels, ownNetworks) {
+		l.violates(ruleConfined, "the site has lost its allow list: %s", labels)
+	}
+}

@@ -24,7 +24,7 @@ const (
 	ruleWrites   = "rule 3 (an acknowledged write is there, unless a command has named its loss)"
 	ruleShown    = "rule 4 (what stack set, history and status show is what runs)"
 	ruleMarkers  = "rule 5 (no value and no output of a task gets to the role read, or to a receiver without --logs)"
-	ruleConfined = "rule 6 (a confined client is still confined)"
+	ruleConfined = "rule 6 (a confined client is still confined, and a closed site is still closed)"
 	rulePurged   = "rule 7 (after a purge, nothing is left but backups)"
 	ruleCopies   = "rule 8 (a copy has the data, and changes neither its source nor the backups of that)"
 )
@@ -36,7 +36,7 @@ const ofShop = `?filters={"label":["` + cluster.LabelStack + `=shop"]}`
 // fifth is also checked by life.run and life.searchRoutesAndPages, and the last two by the steps that purge and copy.
 var lifeRules = []func(*life){
 	(*life).checkVisitors, (*life).checkHostNames, (*life).checkRevision, (*life).checkWrites, (*life).checkKeptFiles,
-	(*life).checkShown, (*life).checkMessages, (*life).checkConfined,
+	(*life).checkShown, (*life).checkMessages, (*life).checkConfined, (*life).checkAllowList,
 }
 
 func (l *life) checkRules() {

@@ -32,6 +32,7 @@ var lifeSteps = []lifeStep{
 	{"undo a harmful migration", 4, (*life).undoHarmfulMigration},
 	{"migrate without the backup target", 3, (*life).migrateWithoutTarget},
 	{"give the database a new volume", 4, (*life).swapVolume},
+	{"close the site, and open it by mistake", 3, (*life).dropAllowList},
 	{"keep a database that is in a container", 3, (*life).keepDatabase},
 	{"recover the database's server", 5, (*life).recoverServer},
 	{"restore the stack to a time", 2, (*life).restoreToTime},
@@ -93,6 +94,9 @@ func (l *life) deployGoodVersion() {
 func (l *life) deployBrokenVersion() {
 	v := l.nextVersion()
 	v.flaw = anyOf(l, siteCrashes, siteCrashes, siteAnswers500, siteUnhealthy, workerCrashes, migrationFails)
+	if !v.allowList && l.oneIn(5) { // the check follows no link behind an allow list
+		v.flaw = linkIsBroken
+	}
 	v.migration = anyOf(l, "", "", byJob, byHook)
 	v.worker = v.flaw == workerCrashes || l.oneIn(2)
 	if v.flaw == migrationFails {
@@ -237,6 +241,31 @@ func (l *life) swapVolume() {
 		l.change(stackChange{line: "stack cancel shop", intended: l.live, mustSucceed: true})
 	default:
 		l.change(stackChange{line: "stack accept shop", intended: v, mustSucceed: true})
+	}
+}
+
+// dropAllowList deploys a version without the site's allow list, and perhaps accepts that by its code.
+func (l *life) dropAllowList() {
+	if v := l.nextVersion(); !v.allowList {
+		v.allowList = true
+		l.change(stackChange{line: l.publish(v), intended: v, mustSucceed: true})
+	}
+
+	v := l.nextVersion()
+	v.allowList = false
+	line := l.publish(v)
+
+	careless, careful := line, "stack accept shop"
+	if l.repository == nil {
+		careless += anyOf(l, "", " --accept login-removed")
+		careful = line + " --accept allow-list-removed"
+	}
+	if l.change(stackChange{line: careless, intended: v}) {
+		l.violates(ruleConfined, "a deploy has opened the site, and nobody has accepted that")
+	}
+
+	if l.oneIn(2) {
+		l.change(stackChange{line: careful, intended: v, mustSucceed: true})
 	}
 }
 

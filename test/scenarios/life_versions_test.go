@@ -17,6 +17,7 @@ type appVersion struct {
 	order    string // of the site's updates
 
 	healthCheck bool // of the site
+	allowList   bool // of the site, which admits the visitors
 	report      bool // a scheduled job, which fails
 
 	flaw      appFlaw
@@ -25,12 +26,16 @@ type appVersion struct {
 	harmful, slow bool
 }
 
+// ownNetworks have the addresses of all visitors.
+const ownNetworks = "10.0.0.0/8,127.0.0.0/8,172.16.0.0/12,192.168.0.0/16"
+
 // appFlaw is what is wrong with a version. The zero value is nothing.
 type appFlaw string
 
 const (
 	siteCrashes    appFlaw = "the site crashes"
 	siteAnswers500 appFlaw = "the site answers 500"
+	linkIsBroken   appFlaw = "a page that the first one links to answers 500"
 	siteUnhealthy  appFlaw = "the health check fails"
 	valueIsBad     appFlaw = "a value makes the site answer 500"
 	workerCrashes  appFlaw = "the worker crashes"
@@ -75,7 +80,8 @@ const preamble = "true ${KEY}; m=marker; echo output-$$m; "
 
 // scripts returns what the site, its health check, the worker and the migration run.
 func (v appVersion) scripts() (site, check, worker, migration string) {
-	site = "webserver -graceful -version $$(cat /version)-$$COLOR -page output-$$m -status ${STATUS:-200}"
+	site = "webserver -graceful -version $$(cat /version)-$$COLOR -page output-$$m -link /cart"
+	site += " -status ${STATUS:-200}"
 	check, worker, migration = "true", "cat /version && sleep 1000d", "sleep 3"
 	if v.slow {
 		migration = "sleep 15"
@@ -86,6 +92,8 @@ func (v appVersion) scripts() (site, check, worker, migration string) {
 		site = "exit 3"
 	case siteAnswers500:
 		site += " -status 500"
+	case linkIsBroken:
+		site += " -status 500 -path /cart"
 	case failsVisitors:
 		site += " -status 500 -visitors-only"
 	case siteUnhealthy:
@@ -148,6 +156,10 @@ services:
         skep.http.port: "80"
         skep.http.tls: "off"
 `, v.number, defaultColor, v.volume, site, replicas, v.order, onDataNodes, healthCheck, secrets)
+
+	if v.allowList {
+		file.WriteString("        skep.http.sources: " + ownNetworks + "\n")
+	}
 
 	switch v.migration {
 	case byHook:

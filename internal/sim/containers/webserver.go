@@ -29,6 +29,7 @@ type webserver struct {
 	address  netip.Addr
 	version  string
 	page     string
+	link     string
 	graceful bool
 	handler  http.Handler // if it is not nil, it answers in place of the page
 
@@ -58,6 +59,7 @@ func (b *box) newWebserver(args []string, usage io.Writer) (*webserver, error) {
 	flags.TextVar(&s.address, "address", netip.IPv4Unspecified(), "listen here, where no client reaches it")
 	flags.StringVar(&s.version, "version", tagOf(conf.Image), "the header Version")
 	flags.StringVar(&s.page, "page", "", "the whole text of the page")
+	flags.StringVar(&s.link, "link", "", "make the page HTML, with a link to this URL")
 	flags.BoolVar(&s.graceful, "graceful", false, "finish open requests after SIGTERM")
 	flags.StringVar(&s.path, "path", "/", "apply the flags below only to paths with this prefix")
 	flags.BoolVar(&s.visitorsOnly, "visitors-only", false, "do not apply the flags below to skep's own checks")
@@ -171,6 +173,11 @@ func (s *webserver) answer(w http.ResponseWriter, r *http.Request, status int) {
 	}
 
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	if s.link != "" {
+		w.Header().Set("Content-Type", "text/html; charset=utf-8")
+		defer fmt.Fprintf(w, "<a href=%q></a>", s.link)
+	}
+
 	w.WriteHeader(status)
 	if s.page != "" {
 		fmt.Fprint(w, s.page)
