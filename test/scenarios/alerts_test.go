@@ -101,7 +101,8 @@ func limitsAlerts(f *fleet.Fleet) {
 	shop.Denied("no service, stack or node", "alert mute m1")
 	cafe.Denied("no service, stack or node", "alert mute shop")
 	shop.Do("alert mute --for 2d shop")
-	if own, other := shop.Do("alert ls"), cafe.Do("alert ls"); !strings.Contains(own, "muted") || other != "Nothing is wrong." {
+	own, other := shop.Do("alert ls"), cafe.Do("alert ls")
+	if !strings.Contains(own, "muted") || other != "There are no alerts." {
 		f.T.Errorf("shop sees:\n%s\ncafe sees:\n%s", own, other)
 	}
 	reader := tenant.Of(f, "m1", "reader")

@@ -154,6 +154,8 @@ func (w *runWaiter) report(h cluster.History, run *cluster.Revision, isNew bool)
 	case run.Phase.Serves() && !isNew:
 		fmt.Fprintln(w.docker.Out(), "There is no new commit.")
 		return nil
+	case run.Phase.Serves() && run.SiteDown && logged:
+		return notWorking("commit " + commit + " runs, but its site does not work")
 	case run.Phase.Serves() && run.SiteDown:
 		return siteDown(run)
 	case run.Phase.Serves():

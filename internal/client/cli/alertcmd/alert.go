@@ -68,7 +68,7 @@ func listCommand(docker command.Cli) *cobra.Command {
 func printAlerts(out io.Writer, list skepapi.AlertList) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	if len(list.Alerts) == 0 {
-		fmt.Fprintln(w, "Nothing is wrong.")
+		fmt.Fprintln(w, "There are no alerts.")
 	} else {
 		fmt.Fprintln(w, "STATE\tSINCE\tPROBLEM\tREASON")
 	}
