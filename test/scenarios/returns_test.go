@@ -36,6 +36,18 @@ func TestARemovedStackIsBackedUpBeforeItsNextMigration(t *testing.T) {
 	})
 }
 
+func TestARemovedStackIsAlsoBackedUpBeforeAMigrationThatLooksTheSame(t *testing.T) {
+	inShop(t, "m1", func(s shop) {
+		s.Do("m1", s.deploy(release{version: 1}))
+		s.Do("m1", "stack rm shop")
+		time.Sleep(time.Minute)
+
+		if r := printedRevision(s.t, s.Fleet, 0, s.deploy(release{version: 1})); !r.BackedUp() {
+			s.t.Errorf("its restore points are %+v", r.RestorePoints)
+		}
+	})
+}
+
 func TestARemovedStackSaysThatItsBranchIsOlderThanItsData(t *testing.T) {
 	inShop(t, "m1", func(s shop) {
 		s.addBackupTarget()

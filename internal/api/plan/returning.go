@@ -12,10 +12,9 @@ import (
 // A stack that was removed comes back to the data in its volumes. No backup can be made without a service, so the
 // services with that data start before a migration.
 
-// createdOnData returns the steps that create a service on a volume with data, if the plan migrates. A stack that comes
-// back with the migrations that it had needs no backup.
+// createdOnData returns the steps that create a service on a volume with data, if the plan migrates.
 func createdOnData(p *Plan) (steps []Step) {
-	if !p.Migrates() || p.have.Record != nil && p.have.Record.Migrated == MigrationSum(p.Content.Stack) {
+	if !p.Migrates() {
 		return nil
 	}
 
@@ -65,8 +64,13 @@ func (p *Plan) EarlySteps() []Step {
 }
 
 // Unprotected returns a risk for each service that is created on a volume with data and has had backups, and cannot
-// start before the migration. hadBackups reports whether one with a name has any.
+// start before the migration. hadBackups reports whether one with a name has any. Migrations that have run on the data
+// before are no such risk.
 func (p *Plan) Unprotected(hadBackups func(service string) bool) (risks []cluster.Risk) {
+	if p.have.Record != nil && p.have.Record.Migrated == MigrationSum(p.Content.Stack) {
+		return nil
+	}
+
 	early := p.EarlySteps()
 
 	for _, s := range createdOnData(p) {
