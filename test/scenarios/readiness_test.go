@@ -117,6 +117,8 @@ func (s *linkedSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		<-r.Context().Done()
 	case special:
 		w.WriteHeader(status)
+	case key == "shy /robots.txt":
+		fmt.Fprint(w, "User-agent: *\nDisallow: /\n")
 	case r.URL.Path == "/":
 		w.Header().Set("Content-Type", "text/html")
 		fmt.Fprintf(w, `<script src="/js/app-%s.js"></script>`, version)
@@ -188,6 +190,18 @@ func TestALinkThatIsNoWorseIsNamedAndFailsNothing(t *testing.T) {
 		}
 
 		f.Do("m1", "stack rollback shop") // to a version in which a link is worse
+	})
+}
+
+func TestScriptsThatRobotsMayNotRequestAreNamedAsUnchecked(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		site := newLinkedSite(f, nil)
+		deploy := deployOf(f, "shop", "shy", "webserver -handler linked", hostLabels("shop.test", ""))
+
+		f.Says("were not checked, since robots.txt excludes them", "m1", deploy)
+		if site.got("shy /js/app-shy.js") {
+			t.Error("the script was requested")
+		}
 	})
 }
 

@@ -46,13 +46,21 @@ type Crawler struct {
 	robots robots
 }
 
-// Run returns feed.Crawl.Pages for the first page of a site.
-func (c *Crawler) Run(ctx context.Context, first visit.Response, body []byte) []feed.Page {
+// Run crawls from the first page of a site.
+func (c *Crawler) Run(ctx context.Context, first visit.Response, body []byte) *feed.Crawl {
 	if !succeeded(first.Visit) || !isHTML(first.Header) {
-		return nil
+		return &feed.Crawl{}
 	}
 
 	c.page = parse(first.URL, first.Header, body)
+	pages := c.requestPages(ctx)
+	excluded := slices.ContainsFunc(c.page.assets, func(u *url.URL) bool { return !c.robots.allow(u) })
+
+	return &feed.Crawl{Pages: pages, Excluded: excluded}
+}
+
+// requestPages returns feed.Crawl.Pages.
+func (c *Crawler) requestPages(ctx context.Context) []feed.Page {
 	if len(c.page.assets)+len(c.page.links)+len(c.Only) == 0 {
 		return nil
 	}

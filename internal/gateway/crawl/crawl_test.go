@@ -63,7 +63,7 @@ func (s *site) crawl(page string, header http.Header, only ...string) ([]feed.Pa
 	}
 
 	c := Crawler{Transport: func(feed.PageKind) Transport { return s }, Only: only}
-	pages := c.Run(s.t.Context(), first, []byte(page))
+	pages := c.Run(s.t.Context(), first, []byte(page)).Pages
 	slices.Sort(s.requested)
 
 	return pages, strings.Join(s.requested, " ")
@@ -117,8 +117,14 @@ func TestWhatACrawlRequests(t *testing.T) {
 		"a mark on another link to the path": {page: `<a href=/a><a href="/A/?x" rel=nofollow>`},
 		"names of actions": {
 			page: `<a href=/logout><a href=/users/sign_out><a href=/unsubscribe/1><a href=/p/1/delete>
-				<a href=/clearance><link rel=stylesheet href=/reset.css>`,
-			want: "/clearance /reset.css",
+				<a href=/deleteTask/2><a href=/del/7><a href=/reboot><a href=/relay/on><a href=/abmelden>
+				<a href=/clearance><a href=/on-sale><link rel=stylesheet href=/reset.css>`,
+			want: "/clearance /on-sale /reset.css",
+		},
+		"texts of actions": {
+			page: `<a href=/a><i></i> Delete</a><a href=/b>Log out</a><a href=/c>Shop</a> Delete
+				<a href=/d>How to delete a branch in git</a>`,
+			want: "/c /d",
 		},
 		"meta nofollow":  {page: both + `<meta name=ROBOTS content="noindex, nofollow">`, want: "/s.js"},
 		"meta none":      {page: both + `<meta name=skep-check content=none>`, want: "/s.js"},

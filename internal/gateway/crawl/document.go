@@ -20,6 +20,7 @@ import (
 const (
 	maxURLs      = 2000 // of each kind
 	maxURLLength = 500
+	maxLabel     = 24
 )
 
 // document is what a page refers to on its own site.
@@ -31,6 +32,8 @@ type document struct {
 	listed        map[string]bool // the paths in assets and links
 	marked        map[string]bool // the pathKeys of links that no crawler should follow
 	nofollow      bool            // that is so for all links
+
+	open *url.URL // of the link whose text is being read, or nil
 }
 
 // parse reads a page.
@@ -52,6 +55,10 @@ func parse(location *url.URL, header http.Header, body []byte) *document {
 			templates = max(templates-1, 0)
 		case opens && templates == 0:
 			d.add(t)
+		case t.Type == html.EndTagToken && t.Data == "a":
+			d.open = nil
+		case t.Type == html.TextToken && d.open != nil:
+			d.addLabel(strings.TrimSpace(t.Data))
 		}
 	}
 
@@ -100,12 +107,24 @@ func (d *document) addAsset(reference string) {
 }
 
 func (d *document) addLink(t html.Token) {
-	switch u := d.resolve(attribute(t, "href")); {
+	u := d.resolve(attribute(t, "href"))
+	if t.Data == "a" {
+		d.open = u
+	}
+
+	switch {
 	case u == nil:
 	case slices.ContainsFunc(t.Attr, marksEffect):
 		d.marked[pathKey(u)] = true
 	default:
 		d.links = d.list(d.links, u)
+	}
+}
+
+// addLabel marks the open link if its text names an action. A longer text is the title of a page.
+func (d *document) addLabel(text string) {
+	if len(text) <= maxLabel && namesAction(text) {
+		d.marked[pathKey(d.open)] = true
 	}
 }
 
@@ -144,13 +163,23 @@ func (d *document) isOnSite(u *url.URL) bool {
 	return isWeb && u.User == nil && strings.EqualFold(u.Host, d.url.Host)
 }
 
-// actions matches the paths whose names say that a request has an effect. It is a guess, which can only spare a page.
-var actions = regexp.MustCompile(`(?i)(log|sign)[-_]?(out|off)|unsub|opt[-_]?out|` +
-	`(^|[^a-z])(delete|destroy|remove|cancel|revoke|reset|clear|purge|flush|toggle|vote|add[-_]to)([^a-z]|$)`)
+// actions matches the names that say that a request has an effect. It is a guess, which can only spare a page.
+var actions = regexp.MustCompile(`(log|sign)[-_ ]?(out|off)|unsub|opt[-_ ]?out|` +
+	`abmelden|d[eé]connexion|cerrar[-_ ]sesi|uitloggen|(^|[^a-z])(` +
+	`delete|del|destroy|remove|cancel|revoke|reset|clear|purge|flush|toggle|vote|add[-_ ]to|update|complete|approve|` +
+	`reject|enable|disable|stop|restart|reboot|shutdown|on$|off$)([^a-z]|$)`)
+
+// wordEnd matches the border of two words in a name such as deleteTask.
+var wordEnd = regexp.MustCompile(`([a-z])([A-Z])`)
+
+// namesAction reports whether the path or the text of a link names an action.
+func namesAction(name string) bool {
+	return actions.MatchString(strings.ToLower(wordEnd.ReplaceAllString(name, "$1-$2")))
+}
 
 // excludes reports whether a request for a URL may have an effect. A mark on one link holds for all to the same path.
 func (d *document) excludes(u *url.URL) bool {
-	return d.marked[pathKey(u)] || !isAssetFile(u) && actions.MatchString(u.Path)
+	return d.marked[pathKey(u)] || !isAssetFile(u) && namesAction(u.Path)
 }
 
 // pathKey returns the same for the spellings of a path that servers may take for one.

@@ -80,7 +80,7 @@ func (g *Gateway) visitTask(ctx context.Context, check feed.SiteCheck) feed.Visi
 
 	if check.Crawl {
 		crawler := crawl.Crawler{Transport: task.transport, Only: check.Pages}
-		first.Crawl = &feed.Crawl{Pages: crawler.Run(ctx, first, body.Bytes())}
+		first.Crawl = crawler.Run(ctx, first, body.Bytes())
 	}
 
 	return first.Visit

@@ -34,6 +34,8 @@ type Crawl struct {
 	// Pages has the assets and links that the checked task serves. If it has robots.txt, that could not be read, and
 	// nothing else was requested.
 	Pages []Page `json:",omitempty"`
+	// Excluded means that robots.txt excludes some of the assets.
+	Excluded bool `json:",omitempty"`
 }
 
 // Page is a URL of a Crawl.

@@ -28,6 +28,7 @@ type linkExam struct {
 	pages []examinedPage
 	// oldGateway means that the gateway has not crawled, since it is of 1.4.
 	oldGateway bool
+	excluded   bool // see feed.Crawl.Excluded
 }
 
 // examinedPage is the last answer of the new task for a page.
@@ -113,6 +114,7 @@ func (l *linkExam) note(answer Answer) {
 		return
 	}
 
+	l.excluded = answer.Crawl.Excluded
 	crawled := answer.Crawl.Pages[:min(len(answer.Crawl.Pages), 2*(feed.MaxLinks+feed.MaxAssets))]
 	earlier := l.pages
 	l.pages = slices.DeleteFunc(slices.Clone(earlier), func(p examinedPage) bool {
@@ -173,11 +175,11 @@ func answers(running, next feed.Page) bool {
 }
 
 // replacesAsset reports whether an asset takes the place of one that the running version serves, as a bundle does whose
-// name has a hash: that has the same folder and type, and the new page no longer names it. Another new asset may be
+// name has a hash: that has the same type, and the new page no longer names it. Another new asset may be
 // served by a proxy before the gateway.
 func (l *linkExam) replacesAsset(next feed.Page, running []feed.Page) bool {
 	return next.Kind == feed.PageAsset && slices.ContainsFunc(running, func(old feed.Page) bool {
-		alike := path.Dir(old.URL) == path.Dir(next.URL) && path.Ext(old.URL) == path.Ext(next.URL)
+		alike := old.Kind == feed.PageAsset && path.Ext(old.URL) == path.Ext(next.URL)
 		stays := slices.ContainsFunc(l.pages, func(p examinedPage) bool { return p.URL == old.URL })
 
 		return alike && !stays && answers(old, next)
@@ -207,6 +209,10 @@ func (l *linkExam) record(t *cluster.Task) crawlRecord {
 	r := crawlRecord{task: t.ID, version: t.SpecVersion, at: time.Now()}
 	if l.oldGateway {
 		r.warnings = []string{"its links were not checked, since the gateway has not been upgraded yet"}
+	}
+	if l.excluded {
+		r.warnings = []string{"some of its scripts and style sheets were not checked, since robots.txt excludes them " +
+			"for the user agent " + feed.CheckAgent}
 	}
 
 	for _, p := range l.pages {
