@@ -30,6 +30,8 @@ func TestWhateverOpensASiteIsARisk(t *testing.T) {
 
 		router   = "traefik.enable=true;R.web.rule=Host(`a.test`);"
 		pattern  = "traefik.enable=true;R.web.rule=HostRegexp(`^.+\\.a\\.test`);"
+		both     = "Host(`a.test`) || Host(`www.a.test`)"
+		alias    = "traefik.enable=true;R.web.rule=" + both + ";"
 		uses     = "R.web.middlewares=m;"
 		admin    = "traefik.enable=true;R.admin.rule=Host(`a.test`) && PathPrefix(`/admin`);R.admin.middlewares=m;"
 		health   = "R.health.rule=Host(`a.test`) && Path(`/health`);R.health.tls=true;"
@@ -72,6 +74,9 @@ func TestWhateverOpensASiteIsARisk(t *testing.T) {
 		"no router for a path":    {web(paths), web(router), noLogin},
 		"no router beside claims": {web(host + admin + password), web(host), noLogin},
 		"a narrower path":         {web(paths), web(swap(paths, "/admin", "/admin/x")), noLogin},
+		"an exact path":           {web(paths), web(swap(paths, "PathPrefix", "Path")), noLogin},
+		"a name without the path": {web(paths), web(alias + admin + password), noLogin},
+		"both halves":             {web(host + sources), web(host + "skep.http.sources=0.0.0.0/1,128.0.0.0/1"), noList},
 		"a public path":           {web(guarded), web(guarded + health), noLogin},
 		"a regular expression":    {web(pattern + uses + password), web(swap(pattern, ".+", ".*")), noLogin},
 		"a router for HTTP":       {web(guarded + secure + redirect), web(guarded + secure + plain), noLogin},
@@ -84,6 +89,7 @@ func TestWhateverOpensASiteIsARisk(t *testing.T) {
 		"a login for a password": {web(guarded), web(host + login), ""},
 		"a password for a login": {web(host + login), web(guarded), ""},
 		"another name":           {web(host + login), web("skep.http.host=a.test,b.test;" + login), ""},
+		"a name with the path":   {web(paths), web(swap(paths, "Host(`a.test`)", "("+both+")")), ""},
 		"a renamed router":       {web(guarded), web(swap(router+uses, "R.web", "R.new") + password), ""},
 		"a removed site":         {web(host + login), web(""), ""},
 		"a new public site":      {web(host + login), web(host+login) + site("blog", "skep.http.host=b.test"), ""},

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"path"
 	"slices"
 	"strings"
 
@@ -40,8 +41,7 @@ func Openings(before, after map[string]*Service) (all []Opening) {
 	seen := map[Opening]bool{}
 
 	for _, origin := range slices.Concat(was.all, will.all) {
-		for _, place := range origin.Rule.places() {
-			request := newSample(origin, place)
+		for _, request := range was.samples(origin) {
 			next, has := will.protection(request, false)
 			if next == nil || has == everyProtection {
 				continue
@@ -49,7 +49,7 @@ func Openings(before, after map[string]*Service) (all []Opening) {
 
 			former, had := was.protection(request, true)
 			if former == nil {
-				former, had = next, was.usualProtection(next)
+				former, had = next, was.usualProtection(next)|was.guarded[next.service][request.Path]
 			}
 
 			o := Opening{Service: former.service, Site: request.site(), Lost: had &^ has}
@@ -78,7 +78,7 @@ func protectionOf(s *Service, r *Route) (p Protection) {
 		case *Login, *BasicAuth, *ForwardAuth:
 			p |= ByLogin
 		case *AllowList:
-			if !slices.ContainsFunc(m.Sources, func(source netip.Prefix) bool { return source.Bits() == 0 }) {
+			if !slices.ContainsFunc(m.Sources, admitsStrangers) {
 				p |= ByAddress
 			}
 		}
@@ -94,6 +94,10 @@ func protectionOf(s *Service, r *Route) (p Protection) {
 // stranger is an address that no list of chosen clients has. It is reserved for future use.
 var stranger = netip.MustParseAddr("250.1.2.3")
 
+func admitsStrangers(source netip.Prefix) bool {
+	return source.Bits() == 0 || source.Contains(stranger)
+}
+
 // excludesStrangers reports whether a rule tests the address of the client, and matches no plain request of a stranger.
 func excludesStrangers(r *Rule) bool {
 	if !strings.Contains(strings.ToLower(r.text), "clientip") {
@@ -104,10 +108,10 @@ func excludesStrangers(r *Rule) bool {
 }
 
 func requestFor(place labels.HostPath) *Request {
-	path := cmp.Or(place.Path, "/")
-	plain := &http.Request{Method: http.MethodGet, Host: place.Host, URL: &url.URL{Path: path}, Header: http.Header{}}
+	u := &url.URL{Path: cmp.Or(place.Path, "/")}
+	plain := &http.Request{Method: http.MethodGet, Host: place.Host, URL: u, Header: http.Header{}}
 
-	return &Request{Request: plain, Hostname: place.Host, Path: path, Peer: stranger, Client: stranger}
+	return &Request{Request: plain, Hostname: place.Host, Path: u.Path, Peer: stranger, Client: stranger}
 }
 
 // indexedRoute is a route with the name of its service.
@@ -153,6 +157,8 @@ type routeIndex struct {
 	// byHost has the routes by the host names in their rules, and those for any host under "".
 	byHost    map[string][]*indexedRoute
 	byService map[string][]*indexedRoute
+	// guarded has the guardedPaths of each service.
+	guarded map[string]map[string]Protection
 }
 
 func newRouteIndex(services map[string]*Service) routeIndex {
@@ -178,7 +184,50 @@ func newRouteIndex(services map[string]*Service) routeIndex {
 		}
 	}
 
+	x.guarded = map[string]map[string]Protection{}
+	for name, routes := range x.byService {
+		x.guarded[name] = guardedPaths(routes)
+	}
+
 	return x
+}
+
+// samples returns requests that the rule of a route matches. Besides its own places these are a path below each, which
+// tells a prefix from an exact path, and the paths that the service has protected at any host.
+func (x routeIndex) samples(origin *indexedRoute) (all []sample) {
+	for _, place := range origin.Rule.places() {
+		all = append(all, newSample(origin, place))
+
+		paths := slices.Sorted(maps.Keys(x.guarded[origin.service]))
+		if place.Path != "" {
+			paths = append(paths, path.Join(place.Path, "x"))
+		}
+		for _, other := range paths {
+			s := newSample(origin, labels.HostPath{Host: place.Host, Path: other})
+			if place.Host != "" && origin.Rule.Match(s.Request) {
+				all = append(all, s)
+			}
+		}
+	}
+
+	return all
+}
+
+// maxGuardedPaths bounds the samples for each host name of a service.
+const maxGuardedPaths = 20
+
+// guardedPaths returns the paths below the root that have protected routes of their own, as far as a limit allows.
+func guardedPaths(routes []*indexedRoute) map[string]Protection {
+	found := map[string]Protection{}
+	for _, r := range routes {
+		for _, place := range r.Rule.places() {
+			if r.protection != 0 && strings.Trim(place.Path, "/") != "" && len(found) < maxGuardedPaths {
+				found[place.Path] |= r.protection
+			}
+		}
+	}
+
+	return found
 }
 
 // protection returns what the requests of a sample must pass on both ports, and a route that serves them. If none does,
