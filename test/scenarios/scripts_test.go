@@ -51,6 +51,62 @@ func TestAScriptOpensASiteOnlyWithTheCodesOfItsRisks(t *testing.T) {
 	})
 }
 
+func TestARefusedLabelTakesNothingAway(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "gateway enable --no-acme")
+		file := fmt.Sprintf(guardedSite, "webserver", "shop", "skep.http.sources: 127.0.0.0/8, skep.backup: '@daily'")
+		f.Do("m1", deployLocal+f.File(file)+" shop")
+
+		for old, mistake := range map[string]string{
+			"shop.test": "'https://shop.test'", "127.0.0.0/8": "office", "skep.http.host": "skep.http.hots",
+			"@daily": "often", "deploy: {": "deploy: {}, <<: {",
+		} {
+			r := f.Try("m1", deployLocal+f.File(strings.Replace(file, old, mistake, 1))+" shop")
+			if r.Exit != 1 || strings.Contains(r.Err, "Warning") || strings.Contains(r.Err, "risks") {
+				t.Errorf("with %s: %+v", mistake, r)
+			}
+		}
+	})
+}
+
+func TestAScriptIsStoppedWhereverAValueGoesMissing(t *testing.T) {
+	const inText = `environment: {URL: "pg://app:${KEY}@db"}`
+
+	for name, c := range map[string]struct{ fields, envFile, before, after string }{
+		"in a URL":          {inText, ".env", "KEY=a", "KEY="},
+		"in a command":      {"healthcheck: {test: 'true ${KEY:-}', interval: 1s}", ".env", "KEY=a", "KEY="},
+		"an empty env file": {"env_file: app.env", "app.env", "KEY=a", ""},
+		"an empty .env":     {"env_file: .env", ".env", "KEY=a", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+				t.Chdir(t.TempDir())
+				fleet.WriteFile(t, "compose.yaml", sleeperWith(c.fields))
+				fleet.WriteFile(t, c.envFile, c.before)
+				f.Do("m1", "stack deploy shop")
+
+				fleet.WriteFile(t, c.envFile, c.after)
+				f.Refused(1, "add --accept variable-emptied", "m1", "stack deploy shop")
+				f.Do("m1", "stack deploy shop --accept variable-emptied")
+			})
+		})
+	}
+
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "stack set shop KEY=a")
+		f.Do("m1", deployLocal+f.File(sleeperWith(inText))+" shop")
+
+		f.Refused(1, "add --accept variable-emptied", "m1", "stack set shop KEY= --apply")
+		f.Do("m1", "stack restart shop") // the value was not saved
+		f.Do("m1", "stack set shop KEY= --apply --accept variable-emptied")
+		hasVariables(f, "shop_web", "URL", "pg://app:@db")
+	})
+}
+
+func sleeperWith(fields string) string {
+	return "services: {web: {image: busybox, init: true, command: sleep 1d, " + fields + "}}"
+}
+
 func TestTheLeaderBlocksARevisionThatOpensASite(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		f.Do("m1", deployGuarded(f, "shop", "sleep 1d", ""))

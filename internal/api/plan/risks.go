@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -13,7 +12,6 @@ import (
 
 	"github.com/skep-dev/skep/internal/api/compose"
 	"github.com/skep-dev/skep/internal/api/revision"
-	"github.com/skep-dev/skep/internal/api/specdiff"
 	"github.com/skep-dev/skep/internal/cluster"
 	"github.com/skep-dev/skep/internal/skepapi"
 	"github.com/skep-dev/skep/internal/specs/labels"
@@ -52,10 +50,8 @@ func (p *Plan) Risks() []cluster.Risk {
 			}
 		}
 	}
-	if !hasRefusedLabel(p) { // what such a label seems to remove would stay
-		f.checkBackups(have, after)
-		f.checkSites(have)
-	}
+	f.checkBackups(have, after)
+	f.checkSites(have)
 	f.checkOwners(have)
 	f.checkDatabases(have)
 	f.checkLayers(have)
@@ -171,28 +167,6 @@ func volumePaths(spec *swarm.ServiceSpec) (all []string) {
 	return all
 }
 
-// hasRefusedLabel reports whether the plan gives a service a label that the swarm does not accept.
-func hasRefusedLabel(p *Plan) bool {
-	return slices.ContainsFunc(p.Steps, func(s Step) bool {
-		if !s.WritesService() {
-			return false
-		}
-
-		var before map[string]string
-		if live := p.have.Service(s.Name); live != nil {
-			before = live.Spec.Labels
-		}
-
-		next, known := s.Service.Spec.Labels, labels.Parse(before).Errs(labels.Service)
-		isNew := func(err error) bool {
-			return !slices.ContainsFunc(known, func(old error) bool { return old.Error() == err.Error() })
-		}
-
-		invalid := slices.ContainsFunc(labels.Parse(next).Errs(labels.Service), isNew)
-		return invalid || labels.Check(labels.Service, next, before) != nil
-	})
-}
-
 // checkBackups adds a risk for each service whose backups end. after is as for checkVolume.
 func (f *riskFinder) checkBackups(have *State, after map[string]*swarm.ServiceSpec) {
 	for _, live := range have.Specs() {
@@ -237,72 +211,6 @@ func only(name string, all map[string]string) map[string]string {
 	}
 
 	return nil
-}
-
-// checkVariables adds the values that services lose, and the variables that are blank for the first time.
-func (f *riskFinder) checkVariables(have *State) {
-	var unset []string
-	if !f.plan.OnlyValues {
-		unset = f.plan.Content.Unset
-	}
-
-	found := len(f.risks)
-	for _, s := range f.plan.Steps {
-		if s.Verb == skepapi.Update && s.Service != nil {
-			f.checkEmptied(s, have.Service(s.Name), unset)
-		}
-	}
-	emptiesField := len(f.risks) > found
-
-	last := have.Live()
-	for _, name := range unset {
-		if slices.Contains(last.Unset, name) {
-			continue
-		}
-
-		remedy := f.storeRemedy(name)
-		f.addRisk(cluster.VariableBlank, name, "", "the variable "+name+" is not set, and so is blank", remedy)
-		if !emptiesField && mentions(last, name) { // as in a command or a label
-			f.addRisk(cluster.VariableEmptied, name, "", "the variable "+name+" had a value in the last deploy", "")
-		}
-	}
-}
-
-// checkEmptied adds a risk for each variable that an update empties in the environment of a service. It does not matter
-// why: a CI system passes a secret that it lacks as an empty variable.
-func (f *riskFinder) checkEmptied(s Step, live *swarm.Service, unset []string) {
-	before, after := specdiff.Fields(live.Spec, nil), specdiff.Fields(s.Service.Spec, nil)
-
-	for _, c := range s.Changes {
-		value, isSet := after[c.Field]
-		emptied := strings.HasPrefix(c.Field, "environment.") && isSet && value == ""
-
-		// Without its address, a port would be published at all addresses.
-		losesAddress := len(unset) > 0 && strings.HasSuffix(c.Field, labels.PublishAddress)
-		if before[c.Field] == "" || !emptied && !losesAddress {
-			continue
-		}
-
-		text, remedy := "it would lose the value of "+c.Field, ""
-		if len(unset) > 0 {
-			text += ", and these variables are not set: " + strings.Join(unset, ", ")
-			remedy = fmt.Sprintf("Store it with 'skep stack set %s NAME=VALUE'", f.plan.Stack.Name)
-		}
-		f.addRisk(cluster.VariableEmptied, s.Name+" "+c.Field, s.Name, text, remedy)
-	}
-}
-
-func (f *riskFinder) storeRemedy(name string) string {
-	const text = "Store it with 'skep stack set %s %s=VALUE', or as %[2]s= if it should be empty"
-
-	return fmt.Sprintf(text, f.plan.Stack.Name, name)
-}
-
-// mentions reports whether the files of a content use a variable.
-func mentions(c revision.Content, name string) bool {
-	use := regexp.MustCompile(`\$\{?` + regexp.QuoteMeta(name) + `\b`)
-
-	return slices.ContainsFunc(c.Texts, func(t compose.Text) bool { return use.MatchString(t.Content) })
 }
 
 // sitesOf returns the host names of a service with their paths.

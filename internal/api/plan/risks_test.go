@@ -35,12 +35,6 @@ services:
 		{"skep.http.login: staff,", "", cluster.LoginRemoved},
 		{"skep.backup", "x", cluster.BackupsRemoved},
 		{`"@daily"`, `"false"`, cluster.BackupsRemoved},
-
-		// The swarm refuses these labels, so nothing goes away.
-		{"shop.test", "'https://shop.test'", ""},
-		{"staff", "'not a name'", ""},
-		{"skep.http.host", "skep.http.hots", ""},
-		{"@daily", "often", ""},
 	} {
 		s := plantest.New()
 		deploy(t, s, text, false)

@@ -39,14 +39,9 @@ func KeepEnvFiles(edited *compose.Stack, live Content) {
 			continue
 		}
 
-		present := variableNames(s)
-		s.EnvFiles = former.EnvFiles
-		s.FileVariables = nil
-		for _, name := range variableNames(former) {
-			if IsFromEnvFile(former, name) && slices.Contains(present, name) {
-				s.FileVariables = append(s.FileVariables, name)
-			}
-		}
+		present := VariableNames(s)
+		isGone := func(name string) bool { return !slices.Contains(present, name) }
+		s.EnvFiles, s.FileVariables = former.EnvFiles, slices.DeleteFunc(EnvFileVariables(former), isGone)
 	}
 }
 
@@ -55,7 +50,13 @@ func IsFromEnvFile(s *compose.Service, name string) bool {
 	return Inherits(s, name) || slices.Contains(s.FileVariables, name)
 }
 
-func variableNames(s *compose.Service) (names []string) {
+// EnvFileVariables returns the names of the variables that a service has from env files.
+func EnvFileVariables(s *compose.Service) []string {
+	return slices.DeleteFunc(VariableNames(s), func(name string) bool { return !IsFromEnvFile(s, name) })
+}
+
+// VariableNames returns the names in the environment of a service.
+func VariableNames(s *compose.Service) (names []string) {
 	for _, entry := range s.Spec.TaskTemplate.ContainerSpec.Env {
 		name, _, _ := strings.Cut(entry, "=")
 		names = append(names, name)

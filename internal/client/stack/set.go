@@ -105,8 +105,14 @@ func (f *setFlags) run(ctx context.Context, docker command.Cli, flags *pflag.Fla
 
 	changes := len(c.Variables)+len(c.Secrets)+len(c.Logins) > 0 || c.Site != nil || c.Backup != nil
 	if changes && f.apply && old.Deployed { // a value that is refused would keep the next deploy back
-		if _, err := planValues(ctx, docker.Client(), stack, c); err != nil {
+		d, err := planValues(ctx, docker.Client(), stack, c)
+		if err != nil {
 			return fmt.Errorf("nothing was saved: %w", err)
+		}
+
+		f.deploy.decideByHand(docker, false /* strict */, cluster.ByValues)
+		if err := f.deploy.review(ctx, d.Risks); err != nil {
+			return err
 		}
 	}
 	if changes {

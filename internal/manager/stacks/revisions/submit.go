@@ -67,6 +67,10 @@ func (a *API) SubmitWith(ctx context.Context, c submission, fromSource Planner) 
 
 	answer := a.describe(ctx, d)
 	refusal := a.check(ctx, d)
+	if errdefs.IsInvalidArgument(refusal) { // what an invalid label seems to remove would stay
+		answer.Risks = slices.DeleteFunc(answer.Risks, comesFromLabels)
+	}
+
 	switch {
 	case c.Body.DryRun && refusal != nil && !errdefs.IsUnavailable(refusal):
 		answer.Refusal = sanitize.WithoutRPC(refusal.Error())
@@ -89,6 +93,12 @@ func (a *API) SubmitWith(ctx context.Context, c submission, fromSource Planner) 
 	})
 
 	return answer, err
+}
+
+func comesFromLabels(r cluster.Risk) bool {
+	return slices.Contains([]cluster.RiskCode{
+		cluster.HostNameRemoved, cluster.LoginRemoved, cluster.AllowListRemoved, cluster.BackupsRemoved,
+	}, r.Code)
 }
 
 // checkSubmission returns an error if a submission is malformed or too large.
