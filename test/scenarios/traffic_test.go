@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -162,5 +163,22 @@ networks: {%[1]s: {}}`, name, status))
 		f.Prints("m1", "stack history shop --format {{.Revision}}{{.Changes}}{{.Result}}", "3back to 1", "2(failed)", "requests failed")
 		f.Says("Nothing to change", "m1", "stack diff --last-deploy shop")
 		f.Prints("m1", "info", "stack shop: revision 2: service shop_web: ")
+	})
+}
+
+func TestARepeatedDeployFailsWhileVisitorsGetErrors(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "gateway enable --no-acme")
+		deploy := deployOf(f, "shop", "v1", "webserver -status 500 -visitors-only", hostLabels("shop.test", ""))
+		f.Do("m1", deploy)
+
+		traffic := visitors.Visitor{URL: shopURL, Every: 500 * time.Millisecond}.Start(f, "m1")
+		defer traffic.Stop()
+		time.Sleep(2 * time.Minute)
+
+		f.Refused(2, "service shop_web still fails", "m1", deploy)
+		if status := f.Try("m1", "status").Out; strings.Contains(status, "after the start of the deploy") {
+			t.Errorf("a deploy without changes is blamed:\n%s", status)
+		}
 	})
 }

@@ -65,6 +65,11 @@ func (a *API) Conditions(v store.View) map[health.Kind]map[string]string {
 	return found
 }
 
+// SiteProblem returns the detail of the condition health.Site of a service that has routes, or "".
+func (a *API) SiteProblem(v store.View, serviceID string) string {
+	return a.siteFailure(v, v.Service(serviceID), "" /* alerted */, time.Now())
+}
+
 // awaitsTask reports whether a task of a service is yet to start. If it does not, that is health.Replicas.
 func awaitsTask(v store.View, s *cluster.Service) bool {
 	tasks := v.TasksOf(s.ID)

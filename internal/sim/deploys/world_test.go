@@ -207,6 +207,8 @@ func (w *world) Baseline(serviceID string, deploy time.Time) cluster.RequestCoun
 }
 
 // LastGrade implements revisions.Gateways.
+func (*world) SiteProblem(store.View, string) string { return "" }
+
 func (*world) LastGrade(store.View, string) gateways.Grade { return gateways.Works }
 
 // service returns the spec of a service of the stack. Its labels are KEY=VALUE.

@@ -160,7 +160,8 @@ func precedingDeploy(v store.View, h cluster.History, since time.Time) string {
 	r := h.Live()
 	hasPredecessor := slices.ContainsFunc(h, func(earlier *cluster.Revision) bool { return earlier.Applied && earlier != r })
 	isUpdate := hasPredecessor && r.BackTo == 0 && r.Cause != cluster.ByRestart
-	if !isUpdate || since.Before(r.Started()) || since.Sub(cmp.Or(r.Settled(), since)) > afterDeploy {
+	followsIt := !since.Before(r.Started()) && since.Sub(cmp.Or(r.Settled(), since)) <= afterDeploy
+	if !isUpdate || !followsIt || len(r.Writes) == 0 {
 		return ""
 	}
 

@@ -341,6 +341,8 @@ func (a *API) answers(ctx context.Context, d *Draft, serviceID string) bool {
 	switch {
 	case d.View.Routes()[serviceID] == nil:
 		return true
+	case a.Gateways.SiteProblem(d.View, serviceID) != "":
+		return false
 	case d.Body.DryRun:
 		return a.Gateways.LastGrade(d.View, serviceID) >= gateways.Missing
 	}

@@ -73,6 +73,8 @@ type facts struct {
 // siteTraffic is what the gateways have seen of a site.
 type siteTraffic struct {
 	grade gateways.Grade
+	// problem says how it fails its visitors. It is known only in the phase cluster.Checking.
+	problem string
 	// baseline has the requests of the hour before the revision, and periods those of its monitoring so far.
 	baseline cluster.RequestCounts
 	periods  []cluster.RequestCounts

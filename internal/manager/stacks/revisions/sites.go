@@ -17,6 +17,7 @@ type Gateways interface {
 	Counts(serviceID string, from, to time.Time) cluster.RequestCounts
 	Baseline(serviceID string, deploy time.Time) cluster.RequestCounts
 	LastGrade(v store.View, serviceID string) gateways.Grade
+	SiteProblem(v store.View, serviceID string) string
 }
 
 // checkSites reports whether the sites and ports of the revision have passed their check, and fails it if one has not.
@@ -36,7 +37,7 @@ func (s *step) checkSites() bool {
 
 		verdict, begun := s.sites[name]
 		if demand.Site {
-			verdict = s.withRefusals(service, verdict)
+			verdict = s.withProblem(service, s.withRefusals(service, verdict))
 		}
 		if verdict.Failure != "" {
 			s.failCheck(service, verdict.Failure)
@@ -103,6 +104,19 @@ func (s *step) withRefusals(service *cluster.Service, verdict gateways.Verdict) 
 	if refusal := gateways.LoginRefusal(s.View, service); refusal != "" {
 		verdict.Remarks, verdict.Down = append(slices.Clip(verdict.Remarks), refusal), true
 	}
+
+	return verdict
+}
+
+// withProblem adds the problem that visitors have with a site, if the revision has done nothing that could end it.
+func (s *step) withProblem(service *cluster.Service, verdict gateways.Verdict) gateways.Verdict {
+	problem := s.traffic[service.ID].problem
+	if problem == "" || verdict.Down || len(s.r.Writes) > 0 {
+		return verdict
+	}
+
+	verdict.Remarks = append(slices.Clip(verdict.Remarks), "service "+service.Spec.Name+" still fails: "+problem)
+	verdict.Down = true
 
 	return verdict
 }
