@@ -60,16 +60,20 @@ func (e uncheckedError) Error() string {
 // registryPauses are the pauses between the requests to a registry that seems to be down.
 var registryPauses = []time.Duration{2 * time.Second, 8 * time.Second}
 
+// registryPatience is the time after which a registry is not asked again, since each request may take long to fail.
+const registryPatience = 10 * time.Second
+
 // resolver asks about an image.
 type resolver func(ctx context.Context, image string) resolvedImage
 
 // patiently asks about an image, and asks again while its registry seems to be down.
 func (resolve resolver) patiently(ctx context.Context, image string) resolvedImage {
+	began := time.Now()
 	answer := resolve(ctx, image)
 
 	for _, pause := range registryPauses {
 		down := answer.err != nil && revision.IsRegistryOutage("registry: "+answer.err.Error())
-		if !down || poll.Sleep(ctx, pause) != nil {
+		if !down || time.Since(began) > registryPatience || poll.Sleep(ctx, pause) != nil {
 			break
 		}
 

@@ -65,10 +65,7 @@ func (r *rollout) summarize(ctx context.Context) {
 		services = r.history.Services
 	}
 
-	state, tasks, notes := "serves", 0, ""
-	if len(now.Unanswered) > 0 {
-		state = "runs, but " + strings.Join(now.Unanswered, "; ")
-	}
+	tasks, notes := 0, ""
 	for _, s := range services {
 		if tasks += s.Serving - s.Ended; s.Ended > 0 {
 			notes += "; " + s.Name + " has ended"
@@ -92,8 +89,13 @@ func (r *rollout) summarize(ctx context.Context) {
 	if !now.Restored() { // a restore removes the jobs whose work it has undone
 		count = max(count, len(cmp.Or(r.plan.Want, r.plan.target, &compose.Stack{}).Services))
 	}
-	fmt.Fprintln(out, sanitize.Line(fmt.Sprintf("Stack %s %s: %s, %s%s", now.Stack, state, english.Count(count, "service"),
-		english.Count(tasks, "task"), notes)))
+	size := english.Count(count, "service") + ", " + english.Count(tasks, "task") + notes
+	state := "serves: " + size
+	if len(now.Unanswered) > 0 {
+		state = "runs, but " + strings.Join(now.Unanswered, "; ") + " (" + size + ")"
+	}
+
+	fmt.Fprintln(out, sanitize.Line("Stack "+now.Stack+" "+state))
 	r.remindOfMaintenance(out)
 }
 
