@@ -93,13 +93,26 @@ func TestAScriptIsStoppedWhereverAValueGoesMissing(t *testing.T) {
 	}
 
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		deploy := deployLocal + f.File(sleeperWith(inText)) + " shop"
 		f.Do("m1", "stack set shop KEY=a")
-		f.Do("m1", deployLocal+f.File(sleeperWith(inText))+" shop")
+		f.Do("m1", deploy)
 
-		f.Refused(1, "add --accept variable-emptied", "m1", "stack set shop KEY= --apply")
-		f.Do("m1", "stack restart shop") // the value was not saved
-		f.Do("m1", "stack set shop KEY= --apply --accept variable-emptied")
-		hasVariables(f, "shop_web", "URL", "pg://app:@db")
+		f.Do("m1", "stack set shop KEY=")
+		f.Refused(1, "add --accept variable-emptied", "m1", deploy)
+	})
+}
+
+func TestAValueThatARiskStopsIsNotSaved(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "stack set shop OFFICE=10.0.0.0/8")
+		f.Do("m1", deployGuarded(f, "shop", "sleep 1d", "skep.http.sources: $OFFICE"))
+
+		const open = "stack set shop OFFICE=0.0.0.0/0 --apply"
+		f.Refused(1, "add --accept allow-list-removed", "m1", open)
+		f.Do("m1", "stack restart shop") // a pending value would stop it
+
+		f.Do("m1", open+" --accept allow-list-removed")
+		f.Says("0.0.0.0/0", "m1", labelsOfShop)
 	})
 }
 

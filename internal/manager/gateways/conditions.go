@@ -55,7 +55,8 @@ func (a *API) Conditions(v store.View) map[health.Kind]map[string]string {
 			failures = append(failures, noTask(s))
 		}
 		for kind, detail := range map[health.Kind]string{
-			health.Routes: cmp.Or(failures...), health.Site: a.siteFailure(v, s, alerted[id], now), health.TaskHangs: a.hungTask(v, s, now),
+			health.Routes: cmp.Or(failures...), health.Site: a.SiteFailure(v, s, alerted[id], now),
+			health.TaskHangs: a.hungTask(v, s, now),
 		} {
 			if detail != "" {
 				found[kind][s.Spec.Name] = detail
@@ -63,11 +64,6 @@ func (a *API) Conditions(v store.View) map[health.Kind]map[string]string {
 		}
 	}
 	return found
-}
-
-// SiteProblem returns the detail of the condition health.Site of a service that has routes, or "".
-func (a *API) SiteProblem(v store.View, serviceID string) string {
-	return a.siteFailure(v, v.Service(serviceID), "" /* alerted */, time.Now())
 }
 
 // awaitsTask reports whether a task of a service is yet to start. If it does not, that is health.Replicas.
@@ -131,9 +127,9 @@ func (a *API) hungTask(v store.View, s *cluster.Service, now time.Time) string {
 	return ""
 }
 
-// siteFailure says how a site fails, or returns "". alerted is the reason of the site's open alert or "", which a new
+// SiteFailure says how a site fails, or returns "". alerted is the reason of the site's open alert or "", which a new
 // leader keeps until requests or a visit show whether the site works.
-func (a *API) siteFailure(v store.View, s *cluster.Service, alerted string, now time.Time) string {
+func (a *API) SiteFailure(v store.View, s *cluster.Service, alerted string, now time.Time) string {
 	if s.Spec.Mode.Global == nil && scaledToZero(s.Spec) && cluster.IdleTime(s.Options()) == 0 { // a job, or stopped on purpose
 		return ""
 	}

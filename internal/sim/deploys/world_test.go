@@ -207,7 +207,7 @@ func (w *world) Baseline(serviceID string, deploy time.Time) cluster.RequestCoun
 }
 
 // LastGrade implements revisions.Gateways.
-func (*world) SiteProblem(store.View, string) string { return "" }
+func (*world) SiteFailure(store.View, *cluster.Service, string, time.Time) string { return "" }
 
 func (*world) LastGrade(store.View, string) gateways.Grade { return gateways.Works }
 

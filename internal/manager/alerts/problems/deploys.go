@@ -161,7 +161,7 @@ func precedingDeploy(v store.View, h cluster.History, since time.Time) string {
 	hasPredecessor := slices.ContainsFunc(h, func(earlier *cluster.Revision) bool { return earlier.Applied && earlier != r })
 	isUpdate := hasPredecessor && r.BackTo == 0 && r.Cause != cluster.ByRestart
 	followsIt := !since.Before(r.Started()) && since.Sub(cmp.Or(r.Settled(), since)) <= afterDeploy
-	if !isUpdate || !followsIt || len(r.Writes) == 0 {
+	if !isUpdate || !followsIt || r.Changes == "" {
 		return ""
 	}
 

@@ -341,7 +341,7 @@ func (a *API) answers(ctx context.Context, d *Draft, serviceID string) bool {
 	switch {
 	case d.View.Routes()[serviceID] == nil:
 		return true
-	case a.Gateways.SiteProblem(d.View, serviceID) != "":
+	case a.Gateways.SiteFailure(d.View, d.View.Service(serviceID), "" /* alerted */, d.Ledger.Now) != "":
 		return false
 	case d.Body.DryRun:
 		return a.Gateways.LastGrade(d.View, serviceID) >= gateways.Missing

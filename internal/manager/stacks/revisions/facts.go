@@ -94,7 +94,8 @@ func (d *driver) traffic(l *Ledger, r *cluster.Revision) map[string]siteTraffic 
 			elapsed := min(l.Now.Sub(from), r.Entered(cluster.Monitoring).Add(length).Sub(from))
 			all[s.ID] = siteTraffic{periods: Counts(g.Counts).periods(s.ID, from, elapsed, length)}
 		case cluster.Checking:
-			all[s.ID] = siteTraffic{problem: g.SiteProblem(l.View, s.ID), baseline: g.Baseline(s.ID, r.Began())}
+			problem := g.SiteFailure(l.View, s, "" /* alerted */, l.Now)
+			all[s.ID] = siteTraffic{problem: problem, baseline: g.Baseline(s.ID, r.Began())}
 		default:
 			all[s.ID] = siteTraffic{grade: g.LastGrade(l.View, s.ID), baseline: g.Baseline(s.ID, l.Now)}
 		}

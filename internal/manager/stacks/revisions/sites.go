@@ -17,7 +17,7 @@ type Gateways interface {
 	Counts(serviceID string, from, to time.Time) cluster.RequestCounts
 	Baseline(serviceID string, deploy time.Time) cluster.RequestCounts
 	LastGrade(v store.View, serviceID string) gateways.Grade
-	SiteProblem(v store.View, serviceID string) string
+	SiteFailure(v store.View, s *cluster.Service, alerted string, now time.Time) string
 }
 
 // checkSites reports whether the sites and ports of the revision have passed their check, and fails it if one has not.
