@@ -68,6 +68,20 @@ func TestAnUpdateThatCannotBeCheckedFails(t *testing.T) {
 	})
 }
 
+func TestNoDeployOfASiteSucceedsWhileNoNodeRunsTheGateway(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		f.Do("m1", "gateway enable --no-acme")
+		first := deployOf(f, "shop", "v1", "webserver", hostLabels("shop.test", ""))
+		f.Do("m1", first)
+		f.Try("m1", "gateway update --constraint node.labels.edge==yes")
+		time.Sleep(time.Minute)
+
+		f.Refused(2, "no gateway serves", "m1", first)
+		broken := deployOf(f, "shop", "v2", "webserver -status 500", hostLabels("shop.test", ""))
+		f.Refused(2, "the stack was rolled back", "m1", broken)
+	})
+}
+
 func TestASiteAtWhichNobodyCanSignInDoesNotServe(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		f.Do("m1", "gateway enable --no-acme")
@@ -166,6 +180,24 @@ func TestAVersionWithABrokenLinkMeetsNoVisitor(t *testing.T) {
 	}
 }
 
+func TestAnElectionExcusesNoBrokenLink(t *testing.T) {
+	inSwarm(t, "m1 m2 m3", func(t *testing.T, f *fleet.Fleet) {
+		newLinkedSite(f, map[string]int{"v2 /cart": 500})
+		const placement = "placement: {constraints: [node.hostname==m2]}"
+		rest := hostLabels("shop.test", "update_config: {order: stop-first}, "+placement)
+		f.Do("m2", deployOf(f, "shop", "v1", "webserver -handler linked", rest))
+
+		var leaderLost sync.WaitGroup
+		defer leaderLost.Wait()
+		leaderLost.Go(func() {
+			time.Sleep(15 * time.Second)
+			f.Skep("machine", "kill", "m1")
+		})
+
+		f.Refused(2, "the new leader has not seen", "m2", deployOf(f, "shop", "v2", "webserver -handler linked", rest))
+	})
+}
+
 func TestALinkThatIsNoWorseIsNamedAndFailsNothing(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		site := newLinkedSite(f, map[string]int{"v1 /old": 500, "v2 /old": 500, "v2 /cart": 404})
@@ -198,7 +230,7 @@ func TestScriptsThatRobotsMayNotRequestAreNamedAsUnchecked(t *testing.T) {
 		site := newLinkedSite(f, nil)
 		deploy := deployOf(f, "shop", "shy", "webserver -handler linked", hostLabels("shop.test", ""))
 
-		f.Says("were not checked, since robots.txt excludes them", "m1", deploy)
+		f.Says("or robots.txt excludes them", "m1", deploy)
 		if site.got("shy /js/app-shy.js") {
 			t.Error("the script was requested")
 		}

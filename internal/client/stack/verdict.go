@@ -131,7 +131,7 @@ func awaitHistory(ctx context.Context, api client.APIClient, stack string, from 
 		case err == nil:
 			return notWorking(taskwait.ErrNoLeader.Error())
 		default:
-			return fmt.Errorf("the outcome of the deploy is not known: %s", err)
+			return notWorking("the outcome of the deploy is not known: " + err.Error())
 		}
 
 		if err := poll.Sleep(ctx, min(pause+time.Since(began)/30, longestPause)); err != nil {

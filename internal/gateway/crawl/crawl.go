@@ -56,7 +56,7 @@ func (c *Crawler) Run(ctx context.Context, first visit.Response, body []byte) *f
 	pages := c.requestPages(ctx)
 	excluded := slices.ContainsFunc(c.page.assets, func(u *url.URL) bool { return !c.robots.allow(u) })
 
-	return &feed.Crawl{Pages: pages, Excluded: excluded}
+	return &feed.Crawl{Pages: pages, Excluded: excluded || c.page.queriesAssets}
 }
 
 // requestPages returns feed.Crawl.Pages.

@@ -52,12 +52,16 @@ func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// crawl crawls a first page, and returns the result and the paths that were requested.
-func (s *site) crawl(page string, header http.Header, only ...string) ([]feed.Page, string) {
-	first := visit.Response{
+func firstPage() visit.Response {
+	return visit.Response{
 		Visit: feed.Visit{End: feed.VisitComplete, Status: http.StatusOK},
 		URL:   &url.URL{Scheme: "https", Host: "a.test", Path: "/"}, Header: http.Header{"Content-Type": {"text/html"}},
 	}
+}
+
+// crawl crawls a first page, and returns the result and the paths that were requested.
+func (s *site) crawl(page string, header http.Header, only ...string) ([]feed.Page, string) {
+	first := firstPage()
 	for name, values := range header {
 		first.Header[name] = values
 	}
@@ -123,6 +127,7 @@ func TestWhatACrawlRequests(t *testing.T) {
 		},
 		"texts of actions": {
 			page: `<a href=/a><i></i> Delete</a><a href=/b>Log out</a><a href=/c>Shop</a> Delete
+				<a href=/e><img alt=Delete></a><a href=/f title=Remove><i></i></a>
 				<a href=/d>How to delete a branch in git</a>`,
 			want: "/c /d",
 		},
@@ -148,6 +153,15 @@ func TestWhatACrawlRequests(t *testing.T) {
 		s := &site{t: t, handlers: c.handlers}
 		if _, got := s.crawl(c.page, c.header); got != c.want {
 			t.Errorf("%s: requested %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestACrawlSaysThatItHasLeftOutAnAssetWithAQuery(t *testing.T) {
+	for page, want := range map[string]bool{`<script src="/js.php?t=1">`: true, `<script src="/a.js?v=1">`: false} {
+		c := Crawler{Transport: func(feed.PageKind) Transport { return &site{t: t} }}
+		if got := c.Run(t.Context(), firstPage(), []byte(page)); got.Excluded != want {
+			t.Errorf("%s: %+v", page, got)
 		}
 	}
 }

@@ -33,6 +33,8 @@ type document struct {
 	marked        map[string]bool // the pathKeys of links that no crawler should follow
 	nofollow      bool            // that is so for all links
 
+	queriesAssets bool // a script or style sheet is not listed, since it needs its query
+
 	open *url.URL // of the link whose text is being read, or nil
 }
 
@@ -91,6 +93,12 @@ func (d *document) add(t html.Token) {
 	case "a", "area":
 		d.addLink(t)
 	}
+
+	if d.open != nil { // the link of an icon has no other text
+		for _, name := range []string{"title", "alt", "aria-label"} {
+			d.addLabel(attribute(t, name))
+		}
+	}
 }
 
 // addAsset adds a script or a style sheet. The query of a file only tells its versions apart, and is left out.
@@ -103,6 +111,7 @@ func (d *document) addAsset(reference string) {
 	if isAssetFile(u) {
 		u.RawQuery, u.ForceQuery = "", false
 	}
+	d.queriesAssets = d.queriesAssets || hasQuery(u)
 	d.assets = d.list(d.assets, u)
 }
 

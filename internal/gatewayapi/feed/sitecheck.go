@@ -34,7 +34,7 @@ type Crawl struct {
 	// Pages has the assets and links that the checked task serves. If it has robots.txt, that could not be read, and
 	// nothing else was requested.
 	Pages []Page `json:",omitempty"`
-	// Excluded means that robots.txt excludes some of the assets.
+	// Excluded means that some assets were not requested, because of their queries or robots.txt.
 	Excluded bool `json:",omitempty"`
 }
 

@@ -2,6 +2,7 @@ package gateways
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -142,7 +143,7 @@ func (e *exam) compareLinks(ctx context.Context, v store.View, req siteRequest, 
 	t := req.task
 	e.links.note(answer)
 
-	if e.links.hasErrors() {
+	if e.links.firstError() != "" {
 		running, err := e.runningPages(ctx, v, req)
 		if err != nil {
 			return noEvidence(err)
@@ -162,11 +163,9 @@ func (e *exam) compareLinks(ctx context.Context, v store.View, req siteRequest, 
 // does not give its first page, that is what was last seen of it.
 func (e *exam) runningPages(ctx context.Context, v store.View, req siteRequest) ([]feed.Page, error) {
 	serviceID := req.task.ServiceID
-	last := e.checker.findings.of(serviceID).crawl.pages
-
 	t, err := oldestServing(v, serviceID)
 	if err != nil {
-		return last, nil
+		return e.lastPages(v.Service(serviceID))
 	}
 
 	req.task, req.pages = t, e.links.suspects()
@@ -175,10 +174,24 @@ func (e *exam) runningPages(ctx context.Context, v store.View, req siteRequest) 
 	case err != nil:
 		return nil, err
 	case answer.Crawl == nil, answer.End == feed.VisitClosed, answer.End == feed.VisitUnanswered:
-		return last, nil
+		return e.lastPages(v.Service(serviceID))
 	}
 
 	return answer.Crawl.Pages, nil
+}
+
+// lastPages returns what was last seen of the running version. If an election during the update has lost that, it
+// returns an error: the next update finds that version running again, or knows that it is down.
+func (e *exam) lastPages(s *cluster.Service) ([]feed.Page, error) {
+	last := e.checker.findings.of(s.ID).crawl
+	elected := e.checker.requests.coverage.since(time.Now())
+	interrupted := s.Update != nil && s.Update.StartedAt != nil && elected.After(*s.Update.StartedAt)
+
+	if last.task == "" && interrupted {
+		return nil, errors.New(e.links.firstError() + ", and the new leader has not seen the former version's answer")
+	}
+
+	return last.pages, nil
 }
 
 // comparePorts checks that the published ports which have accepted connections before do so again.

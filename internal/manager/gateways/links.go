@@ -132,9 +132,15 @@ func (l *linkExam) note(answer Answer) {
 	}
 }
 
-// hasErrors reports whether the running version has to be asked.
-func (l *linkExam) hasErrors() bool {
-	return slices.ContainsFunc(l.pages, func(p examinedPage) bool { return p.isSuspect() && p.End != "" })
+// firstError describes a page for which the running version has to be asked, or returns "".
+func (l *linkExam) firstError() string {
+	for _, p := range l.pages {
+		if p.isSuspect() && p.End != "" {
+			return describe(p.Page)
+		}
+	}
+
+	return ""
 }
 
 // compare adds the answers of the running version.
@@ -143,11 +149,12 @@ func (l *linkExam) compare(running []feed.Page) {
 		p := &l.pages[i]
 		at := slices.IndexFunc(running, func(r feed.Page) bool { return r.URL == p.URL })
 		hadRobots := p.Kind == feed.PageRobots && at < 0 && len(running) > 0 // or it would not have been crawled
+		wasNamed := at >= 0 && running[at].Kind == feed.PageAsset            // so it replaces no other asset
 
 		switch {
 		case !p.isSuspect() || p.End == "":
 		case at >= 0 && running[at].End == "": // its crawl has had no time for the page
-		case at >= 0 && answers(running[at], p.Page), l.replacesAsset(p.Page, running), hadRobots:
+		case at >= 0 && answers(running[at], p.Page), !wasNamed && l.replacesAsset(p.Page, running), hadRobots:
 			p.worse, p.noWorse = p.worse+1, 0
 		case at >= 0 && running[at].End == feed.VisitUnanswered: // each further request could occupy one of its workers
 			p.worse, p.noWorse = 0, 2
@@ -211,8 +218,8 @@ func (l *linkExam) record(t *cluster.Task) crawlRecord {
 		r.warnings = []string{"its links were not checked, since the gateway has not been upgraded yet"}
 	}
 	if l.excluded {
-		r.warnings = []string{"some of its scripts and style sheets were not checked, since robots.txt excludes them " +
-			"for the user agent " + feed.CheckAgent}
+		r.warnings = []string{"some of its scripts and style sheets were not checked, since they need a query, " +
+			"or robots.txt excludes them for the user agent " + feed.CheckAgent}
 	}
 
 	for _, p := range l.pages {

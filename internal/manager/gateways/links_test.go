@@ -52,6 +52,10 @@ func TestAPageFailsAVersionOnlyIfItIsWorse(t *testing.T) {
 		"a page for it":    {pages{fallback}, pages{crawled("/js/a.js", 200)}, failed, false},
 		"missing in both":  {pages{crawled("/js/b.js", 404)}, pages{crawled("/js/a.js", 404)}, passed, true},
 		"another folder":   {pages{crawled("/app/b.js", 404)}, pages{crawled("/js/a.js", 200)}, failed, false},
+		"missing beside a new hash": {
+			pages{crawled("/js/b.js", 200), crawled("/js/dead.js", 404)},
+			pages{crawled("/js/a.js", 200), crawled("/js/dead.js", 404)}, passed, true,
+		},
 		"additional script": {
 			pages{crawled("/js/a.js", 200), crawled("/js/b.js", 404)}, pages{crawled("/js/a.js", 200)}, passed, true,
 		},

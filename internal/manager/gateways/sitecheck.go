@@ -35,6 +35,9 @@ var (
 // errNoTask means that a service lacks the task that it should have, as after a crash.
 var errNoTask = errors.New("none of its tasks runs")
 
+// errGatewayDown means that the gateway is enabled, and that no visitor reaches any site.
+var errGatewayDown = errors.New("no gateway serves: see `skep gateway status`")
+
 // hasNoSite reports whether an error of a check means that no visitor can be played.
 func hasNoSite(err error) bool { return errors.Is(err, errNoURL) || errors.Is(err, errNoGateway) }
 
@@ -184,14 +187,14 @@ func (c *Checker) checkTask(ctx context.Context, v store.View, req siteRequest) 
 	node := cmp.Or(req.node, checkingNode(v, t))
 
 	switch {
-	case v.Gateway() == nil || v.Ingress() == nil || len(v.TasksOf(v.Gateway().ID)) == 0:
+	case v.Gateway() == nil || v.Ingress() == nil:
 		return answer, errNoGateway
 	case answer.URL == "":
 		return answer, errNoURL
 	case v.RoutedIn(v.Service(t.ServiceID).Spec) == nil:
 		return answer, errNoGateway
 	case node == "":
-		return answer, errors.New("no gateway serves: see `skep gateway status`")
+		return answer, errGatewayDown
 	}
 
 	routes, addr := v.Routes()[t.ServiceID], t.AddrIn(v.Ingress().ID)

@@ -125,7 +125,9 @@ func (d Demand) judge(answer Answer, err error) (_ Verdict, good bool) {
 	case errors.Is(err, errNoTask):
 		return Verdict{Failure: err.Error()}, false
 	case err != nil:
-		return d.unknown("the site", err), false
+		verdict := d.unknown("the site", err)
+		verdict.Down = errors.Is(err, errGatewayDown)
+		return verdict, false
 	case grade == Works:
 		return Verdict{}, true
 	case grade >= max(d.Least, Missing), lacksUser:
