@@ -51,6 +51,7 @@ func request(t *nodeapi.WantedTask, img Image, nets map[string]*nodeapi.WantedNe
 	if t.IsGateway() {
 		host.UsernsMode = "host" // a remapped root could not bind the ports of the host
 		host.OomScoreAdj = cmp.Or(host.OomScoreAdj, cluster.OOMScoreGateway)
+		host.CPUShares = gatewayCPUShares
 	}
 	req.Request = container.CreateRequest{Config: cfg, HostConfig: host, NetworkingConfig: &network.NetworkingConfig{EndpointsConfig: endpoints}}
 	req.Origin, err = origin(t, &req.Request, data)

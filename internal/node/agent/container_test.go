@@ -93,6 +93,20 @@ func TestRequest(t *testing.T) {
 	}
 }
 
+func TestGatewayGetsTheCPUBeforeOtherTasks(t *testing.T) {
+	req, err := request(wanted(func(w *nodeapi.WantedTask) {
+		w.ServiceName, w.ServiceLabels[labels.Gateway] = cluster.GatewayService, "true"
+	}), Image{}, nil, here)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	const ofTask = 1024 // the kernel's default
+	if got := req.Request.HostConfig.CPUShares; got < 10*ofTask {
+		t.Errorf("it has %d CPU shares, where a task has %d", got, ofTask)
+	}
+}
+
 func TestGatewayHasALowOOMScoreUnlessItsSpecSetsOne(t *testing.T) {
 	for inSpec, want := range map[int64]int{0: -400, -900: -900} {
 		req, err := request(wanted(func(w *nodeapi.WantedTask) {

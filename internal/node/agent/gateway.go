@@ -19,6 +19,10 @@ import (
 // gatewayPoll is the interval at which the sockets of a starting gateway are checked.
 const gatewayPoll = 25 * time.Millisecond
 
+// gatewayCPUShares weighs the gateway like 16 tasks when they compete for the CPU. With the share of one, a few dozen
+// tasks that start together would stall all sites of the node.
+const gatewayCPUShares = 16 * 1024
+
 // prepareGateway returns the additional mounts of the task, if it is a gateway.
 func (r *stepRun) prepareGateway(ctx context.Context) ([]mount.Mount, error) {
 	switch {
