@@ -48,7 +48,7 @@ var mistakes = []mistake{
 
 // TestBrokenCommitsMeetNoVisitor pushes each mistake to a stack of its own, since a check takes a minute to fail.
 func TestBrokenCommitsMeetNoVisitor(t *testing.T) {
-	fleet.ParallelLong(t)
+	fleet.Alone(t) // ten builds and thirty new tasks need both cores, or visitors wait until they give up
 	n := newNotes(t)
 
 	commits := map[string]string{}
