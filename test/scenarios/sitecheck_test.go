@@ -105,6 +105,39 @@ func TestTheCheckKeepsOutOnlyWhatIsWorse(t *testing.T) {
 	})
 }
 
+func TestAnOverloadedSiteExcusesNoBrokenVersion(t *testing.T) {
+	for name, flags := range map[string][]string{
+		"an error":                 {"--args", "-status 500"},
+		"no answer":                {"--args", "-hang"},
+		"an error with stop-first": {"--args", "-status 500", "--update-order", "stop-first"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+				var overloaded atomic.Bool
+				f.Simulation().Handle("busy", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+					for overloaded.Load() && r.Context().Err() == nil && t.Context().Err() == nil {
+						time.Sleep(time.Second)
+					}
+				}))
+				f.Do("m1", "gateway enable --no-acme")
+				f.Do("m1", "service create --name web --update-failure-action rollback"+shopSite+"site:v1 -handler busy")
+				time.Sleep(time.Minute) // for a regular check, as below
+				overloaded.Store(true)
+				time.Sleep(time.Minute)
+
+				f.Do("m1", "service update -d --image site:v2 web", flags...)
+				time.Sleep(5 * gateways.CheckLimit)
+				f.Says("rollback completed", "m1", "service inspect -f {{.UpdateStatus.Message}} web")
+
+				overloaded.Store(false)
+				if a := visitors.Get(f, "m1", shopURL); a.Version != "v1" || a.Failed() {
+					t.Errorf("want a page of v1: %v", a)
+				}
+			})
+		})
+	}
+}
+
 func TestTheCheckSeesBehindTheGuardsOfARoute(t *testing.T) {
 	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
 		f.Do("m1", "gateway enable --no-acme")

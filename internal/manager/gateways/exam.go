@@ -100,13 +100,13 @@ func (e *exam) compareFirstPage(ctx context.Context, v store.View, t *cluster.Ta
 		return result{outcome: passed}
 	}
 
-	running, grade := e.running(ctx, v, t.ServiceID)
+	running := e.runningAnswer(ctx, v, t.ServiceID)
 	if answer.GRPC && !running.GRPC && isPage(running.Visit) {
 		return result{failed, answer.URL + " answers only gRPC, and the running version has a page there", CheckLimit}
 	}
 
 	// One error of the running version may be chance, so it must show twice in a row.
-	noWorse, confirmed := answer.Grade() >= grade, e.excused
+	noWorse, confirmed := answer.Grade() >= e.gradeToMatch(v, t.ServiceID), e.excused
 	e.excused = noWorse
 
 	switch {
@@ -122,20 +122,39 @@ func (e *exam) compareFirstPage(ctx context.Context, v store.View, t *cluster.Ta
 	return result{failed, e.telling.failure(), answer.Limit()}
 }
 
-// running returns the answer of the oldest task with visitors, which is zero if there is none, and the grade that a new
-// task has to match. Without an answer that is the last one that is known. A closed port never matches.
-func (e *exam) running(ctx context.Context, v store.View, serviceID string) (Answer, Grade) {
-	if t, err := oldestServing(v, serviceID); err == nil {
-		// A closed port says nothing, since the update may have changed the port of the route. Nor does silence, since
-		// the task may have gone with a reboot that the leader has yet to learn of.
-		answer, err := e.checker.checkTask(ctx, v, siteRequest{task: t})
-		if err == nil && answer.Grade() != Closed && answer.End != feed.VisitUnanswered {
-			e.checker.visits.remember(serviceID, answer)
-			return answer, answer.Grade()
-		}
+// runningAnswer returns the answer of the oldest task with visitors, or a zero one, and records it.
+func (e *exam) runningAnswer(ctx context.Context, v store.View, serviceID string) Answer {
+	t, err := oldestServing(v, serviceID)
+	if err != nil {
+		return Answer{}
 	}
 
-	return Answer{}, max(e.checker.LastGrade(v, serviceID), Broken)
+	// A closed port says nothing, since the update may have changed the port of the route. Nor does silence, since
+	// the task may have gone with a reboot that the leader has yet to learn of.
+	answer, err := e.checker.checkTask(ctx, v, siteRequest{task: t})
+	if err != nil || answer.Grade() == Closed || answer.End == feed.VisitUnanswered {
+		return Answer{}
+	}
+	e.checker.visits.remember(serviceID, answer)
+
+	return answer
+}
+
+// gradeToMatch returns the grade that a new task needs, which a closed port never has. An answer that was cut short
+// lowers it only for a rollback, and for a site that is not known to have done better.
+func (e *exam) gradeToMatch(v store.View, serviceID string) Grade {
+	location := checkedURL(v, serviceID)
+	whole, known := e.checker.visits.lastWholeGrade(serviceID, location)
+
+	switch {
+	case rollsBack(v, v.Service(serviceID)):
+	case known:
+		return max(whole, Broken)
+	case goodVisit(v, serviceID, location) != nil:
+		return Works
+	}
+
+	return max(e.checker.LastGrade(v, serviceID), Broken)
 }
 
 // compareLinks judges the crawl in an answer to req, and records it once it has passed.

@@ -84,6 +84,11 @@ func (a Answer) Grade() Grade {
 	return Broken
 }
 
+// isCutShort reports whether the answer is missing or breaks off, as that of any version does on an overloaded node.
+func (a Answer) isCutShort() bool {
+	return a.End == feed.VisitUnanswered || a.End == feed.VisitTruncated
+}
+
 // refusesHost reports whether the answer is that of a server which does not know the host name. The request itself is
 // as plain as any.
 func (a Answer) refusesHost() bool {

@@ -43,7 +43,8 @@ type siteVisits struct {
 	failures int             // in a row
 	since    time.Time       // of the first of them
 	reason   string          // of the last
-	last     Answer          // of a task with visitors; zero if there is none
+	// last is the last answer of a task with visitors, and lastWhole the last that was not cut short. They may be zero.
+	last, lastWhole Answer
 	// pending is the number of visits that were assigned since the last result, and pendingSince the time of the first.
 	pending      int
 	pendingSince time.Time
@@ -57,6 +58,14 @@ func (site *siteVisits) begin(node string, now time.Time) {
 		site.pendingSince = now
 	}
 	site.pending++
+}
+
+// note records the answer of a task with visitors.
+func (site *siteVisits) note(answer Answer) {
+	site.last = answer
+	if !answer.isCutShort() {
+		site.lastWhole = answer
+	}
 }
 
 // progress returns whether a visit has shown the state of a site, and how many had no result since which time.
@@ -95,7 +104,7 @@ func (x *visits) remember(serviceID string, answer Answer) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	x.of(serviceID).last = answer
+	x.of(serviceID).note(answer)
 }
 
 // lastGrade returns the grade of the last answer of a site at a URL, if there is one.
@@ -104,6 +113,15 @@ func (x *visits) lastGrade(serviceID, location string) (_ Grade, known bool) {
 	defer x.mu.Unlock()
 
 	last := x.of(serviceID).last
+	return last.Grade(), last.URL == location && location != ""
+}
+
+// lastWholeGrade is lastGrade for the answers that were not cut short.
+func (x *visits) lastWholeGrade(serviceID, location string) (_ Grade, known bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+
+	last := x.of(serviceID).lastWhole
 	return last.Grade(), last.URL == location && location != ""
 }
 
@@ -196,8 +214,9 @@ func (a *API) recordVisits(v store.View, node string, results []feed.Check, now 
 			continue
 		}
 		site.pending = 0
-		if c.Visit.End != feed.VisitRefused {
-			site.last = Answer{URL: c.URL, Visit: c.Visit}
+		hasTask := len(servingTasks(v, c.Task)) > 0 // or else the answer is the gateway's own
+		if c.Visit.End != feed.VisitRefused && hasTask {
+			site.note(Answer{URL: c.URL, Visit: c.Visit})
 		}
 
 		good := goodVisit(v, c.Task, c.URL)
