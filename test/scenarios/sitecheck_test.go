@@ -120,7 +120,8 @@ func TestAnOverloadedSiteExcusesNoBrokenVersion(t *testing.T) {
 					}
 				}))
 				f.Do("m1", "gateway enable --no-acme")
-				f.Do("m1", "service create --name web --update-failure-action rollback"+shopSite+"site:v1 -handler busy")
+				f.Do("m1", "service create --name web --update-failure-action rollback"+shopSite+
+					"site:v1 -handler busy")
 				time.Sleep(time.Minute) // for a regular check, as below
 				overloaded.Store(true)
 				time.Sleep(time.Minute)

@@ -104,7 +104,7 @@ func (h Host) info() system.Info {
 			Log:     h.Drivers(hostinfo.Log),
 		},
 		MemoryLimit: true, SwapLimit: h.HasSwapLimit(), CPUCfsPeriod: true, CPUCfsQuota: true,
-		CPUShares: true, CPUSet: true, PidsLimit: true,
+		CPUShares: h.HasCPUShares(), CPUSet: true, PidsLimit: true,
 		IPv4Forwarding:     sysctlOn("net/ipv4/ip_forward"),
 		Debug:              h.Debug,
 		NFd:                openFiles(),

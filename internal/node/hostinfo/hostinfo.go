@@ -114,6 +114,16 @@ func (h Host) HasSwapLimit() bool {
 	return h.Unified || unix.Access(h.Cgroups+"/memory/memory.memsw.limit_in_bytes", unix.F_OK) == nil
 }
 
+// HasCPUShares reports whether cgroups support weights for the CPU.
+func (h Host) HasCPUShares() bool {
+	if !h.Unified {
+		return unix.Access(h.Cgroups+"/cpu/cpu.shares", unix.F_OK) == nil
+	}
+
+	controllers, _ := os.ReadFile(h.Cgroups + "/cgroup.controllers") // without the file there are none
+	return slices.Contains(strings.Fields(string(controllers)), "cpu")
+}
+
 // HasIOWeight reports whether cgroups support block I/O weights. It looks at child cgroups, because the root
 // cgroup has no weight.
 func (h Host) HasIOWeight() bool {

@@ -36,3 +36,12 @@ func TestUnifiedCgroups(t *testing.T) {
 		t.Errorf("it ended with %s", got)
 	}
 }
+
+// TestTheGatewayRunsWithAnyControllers shows its point where the kernel's controllers are bound to cgroups v1.
+func TestTheGatewayRunsWithAnyControllers(t *testing.T) {
+	fleet.Parallel(t)
+	f := fleet.New(t, "--cgroup-version=2", "solo")
+	f.Swarm([]string{"solo"}, nil)
+
+	f.Says("running on 1 of 1 nodes", "solo", "gateway enable --no-acme")
+}

@@ -4,6 +4,11 @@ import "github.com/moby/moby/api/types/container"
 
 // Discard removes limits that this kernel does not support, and returns Docker's warnings about them.
 func (d Daemon) Discard(r *container.Resources) (warnings []string) {
+	if r.CPUShares > 0 && !d.Host.HasCPUShares() {
+		r.CPUShares = 0
+		warnings = append(warnings,
+			"Your kernel does not support CPU shares or the cgroup is not mounted. Shares discarded.")
+	}
 	if r.BlkioWeight > 0 && !d.Host.HasIOWeight() {
 		r.BlkioWeight = 0
 		warnings = append(warnings, "Your kernel does not support Block I/O weight or the cgroup is not mounted. Weight discarded.")

@@ -40,3 +40,19 @@ func TestDiscard(t *testing.T) {
 		}
 	}
 }
+
+func TestCPUSharesNeedTheirController(t *testing.T) {
+	for controllers, want := range map[string]int64{"cpuset cpu io\n": 512, "cpuset memory\n": 0} {
+		h := hostinfo.Host{Cgroups: t.TempDir(), Unified: true}
+		if err := os.WriteFile(filepath.Join(h.Cgroups, "cgroup.controllers"), []byte(controllers), 0o644); err != nil {
+			t.Fatal(err)
+		}
+
+		r := container.Resources{CPUShares: 512}
+		warnings := Daemon{Host: h}.Discard(&r)
+
+		if r.CPUShares != want || (len(warnings) == 0) != (want != 0) {
+			t.Errorf("with %q: %d shares and the warnings %q", controllers, r.CPUShares, warnings)
+		}
+	}
+}
