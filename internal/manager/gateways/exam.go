@@ -143,18 +143,13 @@ func (e *exam) runningAnswer(ctx context.Context, v store.View, serviceID string
 // gradeToMatch returns the grade that a new task needs, which a closed port never has. An answer that was cut short
 // lowers it only for a rollback, and for a site that is not known to have done better.
 func (e *exam) gradeToMatch(v store.View, serviceID string) Grade {
-	location := checkedURL(v, serviceID)
-	whole, known := e.checker.visits.lastWholeGrade(serviceID, location)
-
-	switch {
-	case rollsBack(v, v.Service(serviceID)):
-	case known:
-		return max(whole, Broken)
-	case goodVisit(v, serviceID, location) != nil:
-		return Works
+	grade := e.checker.LastGrade(v, serviceID)
+	if !rollsBack(v, v.Service(serviceID)) {
+		_, whole := e.checker.visits.lastAnswers(serviceID)
+		grade = gradeAfter(v, serviceID, whole, grade)
 	}
 
-	return max(e.checker.LastGrade(v, serviceID), Broken)
+	return max(grade, Broken)
 }
 
 // compareLinks judges the crawl in an answer to req, and records it once it has passed.

@@ -290,12 +290,21 @@ func hasVisitors(v store.View, t *cluster.Task) bool {
 // LastGrade returns how a site has answered lately. If that is not known, as after an election, a site that has ever
 // served a page counts as working, and another one as Missing.
 func (a *API) LastGrade(v store.View, serviceID string) Grade {
-	if grade, known := a.visits.lastGrade(serviceID, checkedURL(v, serviceID)); known {
-		return grade
-	}
-	if goodVisit(v, serviceID, checkedURL(v, serviceID)) != nil {
+	last, _ := a.visits.lastAnswers(serviceID)
+	return gradeAfter(v, serviceID, last, Missing)
+}
+
+// gradeAfter returns the grade of an answer if that is for the present URL of a site. Otherwise it returns Works if
+// that URL has ever served a page, and else fallback.
+func gradeAfter(v store.View, serviceID string, answer Answer, fallback Grade) Grade {
+	location := checkedURL(v, serviceID)
+
+	switch {
+	case location != "" && answer.URL == location:
+		return answer.Grade()
+	case goodVisit(v, serviceID, location) != nil:
 		return Works
 	}
 
-	return Missing
+	return fallback
 }

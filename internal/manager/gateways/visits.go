@@ -107,22 +107,13 @@ func (x *visits) remember(serviceID string, answer Answer) {
 	x.of(serviceID).note(answer)
 }
 
-// lastGrade returns the grade of the last answer of a site at a URL, if there is one.
-func (x *visits) lastGrade(serviceID, location string) (_ Grade, known bool) {
+// lastAnswers returns the fields last and lastWhole of a site.
+func (x *visits) lastAnswers(serviceID string) (last, whole Answer) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	last := x.of(serviceID).last
-	return last.Grade(), last.URL == location && location != ""
-}
-
-// lastWholeGrade is lastGrade for the answers that were not cut short.
-func (x *visits) lastWholeGrade(serviceID, location string) (_ Grade, known bool) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-
-	last := x.of(serviceID).lastWhole
-	return last.Grade(), last.URL == location && location != ""
+	site := x.of(serviceID)
+	return site.last, site.lastWhole
 }
 
 // urlOf returns the URL at which a service is visited. It is "" for one without a fixed host name, and for one that sleeps
