@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -178,6 +179,25 @@ func TestAVersionWithABrokenLinkMeetsNoVisitor(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAFirstPageThatBreaksOffExcusesNoBrokenLink(t *testing.T) {
+	inSwarm(t, "m1", func(t *testing.T, f *fleet.Fleet) {
+		site := newLinkedSite(f, map[string]int{"v2 /cart": 500})
+		var overloaded atomic.Bool
+		f.Simulation().Handle("cut", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if overloaded.Load() {
+				w.Header().Set("Content-Length", "1000") // more than it sends
+			}
+			site.ServeHTTP(w, r)
+		}))
+		rest := hostLabels("shop.test", "update_config: {order: start-first}")
+		f.Do("m1", deployOf(f, "shop", "v1", "webserver -handler cut", rest))
+		overloaded.Store(true)
+
+		f.Refused(2, "shop.test/cart answers with status 500, unlike the running version", "m1",
+			deployOf(f, "shop", "v2", "webserver -handler linked", rest))
+	})
 }
 
 func TestAnElectionExcusesNoBrokenLink(t *testing.T) {

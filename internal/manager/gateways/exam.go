@@ -187,7 +187,7 @@ func (e *exam) runningPages(ctx context.Context, v store.View, req siteRequest) 
 	switch {
 	case err != nil:
 		return nil, err
-	case answer.Crawl == nil, answer.End == feed.VisitClosed, answer.End == feed.VisitUnanswered:
+	case answer.Crawl == nil, answer.End == feed.VisitClosed, answer.isCutShort():
 		return e.lastPages(v.Service(serviceID))
 	}
 
